@@ -42,7 +42,6 @@ EXCUSE_CEILINGS = {
     "a majority lost power before a lax durability had synced": 20,
     "a wrong clock gave a later write an earlier timestamp": 4,
     "an unannounced copy of a disk voted": 11,
-    "below feature level 4 the reset of a counter is inexact": 4,
     "damaged disks forgot what a write had replaced": 4,
     "during a fault, a delete at one missed a transaction": 4,
     "every copy was corrupt, and a node reported unknown losses": 15,
@@ -64,8 +63,6 @@ EXCUSE_CEILINGS = {
     "a wrong clock expired a value early or late": 12,
     "an acknowledgement counted a write that a disk lost": 20,
     "an unannounced copy of a disk answered": 8,
-    "below feature level 3 a lost majority's dot was reused": 4,
-    "clocks disagreed on the expiry of a value with a sibling": 4,
     "recovery lost corrupt records without a report": 4,
     "the copies of an empty retry counted for its write": 4,
     # Failed or late requests.
@@ -92,7 +89,6 @@ EXCUSE_CEILINGS = {
 CROSSED_BOUNDS = [
     "a node that no member had answered went on alone",
     "a peer's position waited to be stored",
-    "a write met a replica that had been without its locks for long",
     "a log dropped a stored result",
     "an unused permit expired",
 ]

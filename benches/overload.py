@@ -2,16 +2,16 @@
 """Offers three nodes from half to ten times what they can do, and prints what they complete.
 
     benches/overload.py BINARY                            the curve of every workload
-    benches/overload.py --check BINARY                    only half and ten times the peak
+    benches/overload.py --check BINARY                    only half and ten times the base rate
     benches/overload.py --only DEL --cores 0.25 BINARY    one curve
 
-The peak is the rate of clients that wait for their replies. Each step then sends a fixed number of
+The base rate is that of clients that wait for their replies. Each step then sends a fixed number of
 commands on a schedule, whether or not replies come, and waits for all replies. Meanwhile a light
 client alternates SET and GET. A node that has used up its share of a core is stopped by a signal
 until it has earned more time, which resembles a container's quota and needs no privileges.
 
 --check judges counts, and never times. It fails if a command ends as UNKNOWN or gets no reply, or
-if ten times the peak takes more than 1.2 times the peer messages per command of half the peak.
+if ten times the base rate takes more than 1.2 times the peer messages per command of half of it.
 The data goes to TMPDIR, which must be on a disk.
 """
 
@@ -41,7 +41,7 @@ NUMBER = "#" * 10
 
 class Workload(NamedTuple):
     command: bytes
-    # The commands in flight on each connection while the peak is measured.
+    # The commands in flight on each connection while the base rate is measured.
     depth: int = 16
     # After so many commands the keys repeat.
     keys: int = 10 ** len(NUMBER)
@@ -261,7 +261,7 @@ class Generator:
         del errors[OK]
         return Step(outcomes[OK] / seconds, errors, messages / max(1, outcomes[OK]), p99_ms)
 
-    async def peak(self, name: str, seconds: float) -> Step:
+    async def base(self, name: str, seconds: float) -> Step:
         """The best of several runs of about this length, which end once the nodes are warm."""
         best = await self.step(name, CONNECTIONS * WORKLOADS[name].depth)
         errors = best.errors
@@ -275,12 +275,12 @@ class Generator:
         return best._replace(errors=errors)
 
 
-def print_row(name: str, cores: float, load: float, step: Step, peak: float, best: float) -> None:
+def print_row(name: str, cores: float, load: float, step: Step, base: float, best: float) -> None:
     unknown = step.errors[UNKNOWN] + step.errors[UNANSWERED]
     refused = [f"{n:,} {it}" for it, n in step.errors.items() if it not in (UNKNOWN, UNANSWERED)]
     cells = [
         *(name, f"{cores:g}"),
-        *((f"{load:g}", f"{load * peak:,.0f}") if load else ("peak", "")),
+        *((f"{load:g}", f"{load * base:,.0f}") if load else ("base", "")),
         *(f"{step.completed_per_second:,.0f}", f"{step.completed_per_second / best:.2f}"),
         *(f"{unknown:,}", ", ".join(refused) or "0"),
         *(f"{step.messages_per_command:.2f}", f"{step.light_p99_ms:,.0f}"),
@@ -294,17 +294,17 @@ async def measure(
     """Prints the curve of a workload, and returns what --check objects to."""
     listened = generator.nodes if name == "PUBLISH" else []
     subscribers = [asyncio.create_task(subscribe(node)) for node in listened]
-    first = await generator.peak(name, options.seconds / 5)
-    if not (peak := first.completed_per_second):
+    first = await generator.base(name, options.seconds / 5)
+    if not (base := first.completed_per_second):
         sys.exit(f"no {name} succeeded: {dict(first.errors)}")
     steps = {0.0: first}
     for load in (LOADS[0], LOADS[-1]) if options.check else LOADS:
-        # Below the peak no backlog has to build up, so half the time is enough.
-        count = peak * options.seconds * (load / 2 if load < 1 else 1)
-        steps[load] = await generator.step(name, count, load * peak)
+        # Below the base rate no backlog has to build up, so half the time is enough.
+        count = base * options.seconds * (load / 2 if load < 1 else 1)
+        steps[load] = await generator.step(name, count, load * base)
     best = max(step.completed_per_second for step in steps.values())
     for load, step in steps.items():
-        print_row(name, cores, load, step, peak, best)
+        print_row(name, cores, load, step, base, best)
     for subscriber in subscribers:
         subscriber.cancel()
     errors: Counter[str] = sum((step.errors for step in steps.values()), Counter())
@@ -331,7 +331,7 @@ def main() -> None:
         "--cores", action="append", type=positive, help="of each node; by default 1, then 0.25"
     )
     parser.add_argument(
-        "--seconds", type=positive, default=5, help="how long a step's commands take at the peak"
+        "--seconds", type=positive, default=5, help="how long a step takes at the base rate"
     )
     parser.add_argument(
         "--coordinators", type=int, choices=(1, 2, 3), default=3, help="nodes that get commands"

@@ -15,10 +15,9 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use peerage::marks::Marks;
-use peerage::sim::{self, Expectation, Options, Outcome, Scenario};
-use peerage_sim::OutcomeExt;
-use peerage_sim::rehearsal::{Keep, Rehearsal};
+use peerage_core::marks::Marks;
+use peerage_sim::rehearsal::Keep;
+use peerage_sim::{Expectation, Options, Outcome, Scenario};
 
 use size::{sample, scaled};
 
@@ -40,9 +39,7 @@ fn scenarios_of_sites_pass_and_fail_with_a_wrong_expectation() {
 fn check_expectations(paths: Vec<PathBuf>) {
     for path in paths {
         // Add false expectations too: a scenario that passed with those would prove nothing.
-        let rehearsal = read(&path);
-        assert!(!rehearsal.uses_redis(), "{} needs `peerage sim`", path.display());
-        let mut scenario = rehearsal.scenario;
+        let mut scenario = read(&path);
         let others: Vec<Expectation> =
             scenario.expects.iter().filter_map(wrong_expectation).collect();
         let expected = others.len();
@@ -144,7 +141,6 @@ fn scenarios_cross_the_bounds_of_restored_cloned_and_lost_disks() {
             "the rollback check timed out",
             "a peer's position waited to be stored",
             "a restored node rebuilt although no member had revealed its loss",
-            "a write met a replica that had been without its locks for long",
             "a restored node completed its recovery",
         ],
     );
@@ -169,10 +165,10 @@ fn scenarios_cross_the_bounds_of_restored_cloned_and_lost_disks() {
 /// Runs a regression scenario with a few seeds, until it has reached these coverage points.
 fn assert_reaches(name: &str, points: &[&str]) {
     let path = format!("{}/simulations/regressions/{name}.toml", env!("CARGO_MANIFEST_DIR"));
-    let (mut rehearsal, mut missed) = (read(path.as_ref()), points.to_vec());
+    let (mut scenario, mut missed) = (read(path.as_ref()), points.to_vec());
     for seed in 1..=10 {
-        rehearsal.scenario.options.seed = seed;
-        let outcome = rehearsal.run(Keep::Nothing).expect("the cluster accepts the scenario");
+        scenario.options.seed = seed;
+        let outcome = scenario.run(Keep::Nothing).expect("the cluster accepts the scenario");
         assert!(outcome.violations.is_empty(), "{name}: {}", story(&outcome));
         missed.retain(|point| outcome.marks.hit().all(|hit| hit != *point));
         if missed.is_empty() {
@@ -184,7 +180,7 @@ fn assert_reaches(name: &str, points: &[&str]) {
 
 /// A scenario whose faults did not happen proves nothing.
 fn assert_injected(path: &Path, outcome: &Outcome) {
-    let missed: Vec<_> = outcome.account().missed_faults().collect();
+    let missed: Vec<_> = outcome.account.missed_faults().collect();
     assert!(missed.is_empty(), "{}: these were not injected: {missed:?}", path.display());
 }
 
@@ -215,10 +211,10 @@ fn files(folder: &str) -> Vec<PathBuf> {
     paths
 }
 
-fn read(path: &Path) -> Rehearsal {
+fn read(path: &Path) -> Scenario {
     let text = fs::read_to_string(path).expect("the file can be read");
     assert!(text.starts_with("# "), "{} does not tell its story", path.display());
-    Rehearsal::from_toml(&text).unwrap_or_else(|wrong| panic!("{}: {wrong:?}", path.display()))
+    Scenario::from_toml(&text).unwrap_or_else(|wrong| panic!("{}: {wrong:?}", path.display()))
 }
 
 #[test]
@@ -260,8 +256,10 @@ fn calm_scenarios_refuse_nothing() {
 #[test]
 fn a_seed_always_gives_the_same_trace() {
     for seed in scaled(vec![1], vec![3, 14]) {
-        let (one, other) =
-            (sim::run(Scenario::random(seed), false), sim::run(Scenario::random(seed), false));
+        let (one, other) = (
+            peerage_sim::run(Scenario::random(seed), false),
+            peerage_sim::run(Scenario::random(seed), false),
+        );
         assert_same(&one, &other);
     }
 }
@@ -306,7 +304,7 @@ fn assert_same(one: &Outcome, other: &Outcome) {
 }
 
 fn run(scenario: Scenario) -> Outcome {
-    sim::run(scenario, is_traced())
+    peerage_sim::run(scenario, is_traced())
 }
 
 fn is_traced() -> bool {

@@ -12,9 +12,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use peerage::planted::Bug;
-use peerage::sim::strength::measure;
-use peerage_sim::rehearsal::{Keep, Rehearsal};
+use peerage_core::planted::Bug;
+use peerage_sim::Scenario;
+use peerage_sim::rehearsal::Keep;
+use peerage_sim::strength::measure;
 
 /// How a scenario's header names bugs: one, or several with commas, and then a full stop.
 const RED: &str = "Red with --planted ";
@@ -45,7 +46,6 @@ const BUGS_IN_STATE: &[&str] = &[
     "reply-before-leader-votes",
     "sealed-actor-dropped",
     "second-attempt-same-ballot",
-    "upgrade-resets-settings",
     "value-freed-with-vote",
 ];
 
@@ -54,12 +54,12 @@ fn every_bug_fails_the_scenarios_that_name_it() {
     let mut missed = Vec::new();
     for (bug, path, text) in size::sample(named_bugs(), "cases of planted bugs") {
         let text = format!("planted = \"{bug}\"\n{text}");
-        let rehearsal = Rehearsal::from_toml(&text).expect("it is a scenario, and the bug exists");
+        let scenario = Scenario::from_toml(&text).expect("it is a scenario, and the bug exists");
         let fails = |ahead| {
-            let mut rehearsal = rehearsal.clone();
-            rehearsal.scenario.options.seed += ahead;
+            let mut scenario = scenario.clone();
+            scenario.options.seed += ahead;
             // An assertion in the core may catch the bug first.
-            let ran = catch_unwind(AssertUnwindSafe(|| rehearsal.run(Keep::Nothing)));
+            let ran = catch_unwind(AssertUnwindSafe(|| scenario.run(Keep::Nothing)));
             !ran.is_ok_and(|outcome| {
                 // The oracles must not come to rely on the checks of state.
                 let violations = outcome.expect("the cluster accepts it").violations;
@@ -79,8 +79,8 @@ fn the_checks_of_state_find_ten_bugs_without_the_oracles() {
     let is_found = |bug: &&str| {
         let (.., text) = named.iter().find(|(name, ..)| name == bug).expect("it has a scenario");
         let text = format!("planted = \"{bug}\"\n{text}");
-        let rehearsal = Rehearsal::from_toml(&text).expect("it is a scenario, and the bug exists");
-        catch_unwind(AssertUnwindSafe(|| rehearsal.run(Keep::Nothing))).is_ok_and(|outcome| {
+        let scenario = Scenario::from_toml(&text).expect("it is a scenario, and the bug exists");
+        catch_unwind(AssertUnwindSafe(|| scenario.run(Keep::Nothing))).is_ok_and(|outcome| {
             let violations = outcome.expect("the cluster accepts it").violations;
             violations.iter().any(|found| found.invariant.starts_with(STATE_INVARIANT))
         })

@@ -1,8 +1,7 @@
 //! Peerage: a masterless, Dynamo-style key-value store. ARCHITECTURE.md is the map of the code.
 //!
 //! Applications use [`client`], and [`sim::application`] to test themselves against a simulated
-//! cluster. The modules `cli`, `load`, `marks`, `planted`, `shard`, `store`, `turn` and `wire` are
-//! internals and are hidden from this documentation; their paths still resolve.
+//! cluster.
 
 #[doc(hidden)]
 pub mod cli;
@@ -11,9 +10,11 @@ pub mod cli;
 mod fuzz;
 #[doc(hidden)]
 pub mod load;
-mod released;
 mod tools;
 
-pub use released::{api, causality, client, cluster, config, hash, limits, server, sim, time};
-#[doc(hidden)]
-pub use released::{marks, planted, shard, store, turn, wire};
+pub use peerage_client as client;
+
+/// The deterministic simulator, in which time, network, disks and crashes derive from one seed.
+pub mod sim {
+    pub use peerage_sim::application;
+}

@@ -18,16 +18,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 
 use bytes::{Bytes, BytesMut};
-use peerage::api::Cause;
-use peerage::causality::{
+use peerage_core::api::Cause;
+use peerage_core::causality::{
     Actor, Dot, Entry, Object, VersionVector, decode_context, encode_context,
 };
-use peerage::hash::{Key, PartitionId};
-use peerage::limits::VALUE_BYTES_MAX_DEFAULT;
-use peerage::shard::Record;
-use peerage::store::inspect::{decode_unproven, encode_record};
-use peerage::time::{Hlc, Mono};
-use peerage::wire::{Connection, peer};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::limits::VALUE_BYTES_MAX_DEFAULT;
+use peerage_core::shard::Record;
+use peerage_core::store::inspect::{decode_unverified, encode_record};
+use peerage_core::time::{Hlc, Mono};
+use peerage_core::wire::{Connection, peer};
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
@@ -102,8 +102,8 @@ fn no_input_makes_a_codec_panic_hang_or_overallocate() {
 fn fuzz() {
     let mut generator = harness::generator();
     let inputs = harness::rounds(2_000, 20_000, 5_000_000);
-    let later = later_frames(&mut generator);
-    for codec in [json(), resp(), commands(), frames(), later, entries(), records(), contexts()] {
+    let bred = bred_frames(&mut generator);
+    for codec in [json(), resp(), commands(), frames(), bred, entries(), records(), contexts()] {
         let mut most = 0;
         for _ in 0..inputs {
             let input = input(&codec, &mut generator);
@@ -266,21 +266,20 @@ fn commands() -> Codec {
         "return(1) 1 k v",
         "default \"a -b (c OR d*)\" LIMIT 0 10 NOCONTENT WITHSCORES",
     ];
-    let names = peerage::wire::commands::TABLE.iter().map(|command| command.name);
+    let names = peerage_core::wire::commands::TABLE.iter().map(|command| command.name);
     let lines = names.flat_map(|name| tails.map(|tail| format!("{name} {tail}\r\n")));
     let corpus = lines.flat_map(|line| [format!("MULTI\r\n{line}EXEC\r\n"), line]);
     let corpus = corpus.map(String::into_bytes).collect();
     Codec { name: "Redis commands", corpus, seal: unsealed, decode: decode_connection }
 }
 
-/// Frames of the protocols after the first. They are bred from the golden frames: one that decodes
-/// to a type or variant that was not seen before joins the corpus.
-fn later_frames(generator: &mut Xoshiro256PlusPlus) -> Codec {
+/// Frames that are bred from the golden ones: a frame that decodes to a type or variant that was
+/// not seen before joins the corpus.
+fn bred_frames(generator: &mut Xoshiro256PlusPlus) -> Codec {
     const HEADER_BYTES: usize = 28;
     let (mut corpus, mut seen) = (frames().corpus, BTreeSet::new());
     for _ in 0..harness::rounds(2_000, 10_000, 300_000) {
         let mut frame = corpus[generator.random_range(0..corpus.len())].clone();
-        frame[9] = generator.random_range(2..=peer::PROTOCOL_MAX);
         // The tag of a variant is a small number, and zeros and ones are valid for most fields.
         let kept = generator.random_range(HEADER_BYTES..=frame.len());
         frame.truncate(kept.min(generator.random_range(HEADER_BYTES..=frame.len())));
@@ -302,14 +301,14 @@ fn later_frames(generator: &mut Xoshiro256PlusPlus) -> Codec {
     for family in ["Consensus", "Search", "Ring"] {
         assert!(seen.contains(family), "no frame of {family} was bred");
     }
-    Codec { name: "frames of later protocols", corpus, ..frames() }
+    Codec { name: "bred frames", corpus, ..frames() }
 }
 
 /// Peer frames, with the golden file as the corpus.
 fn frames() -> Codec {
-    let golden = include_str!("../src/core/wire/peer/golden_v1.txt");
+    let golden = include_str!("../src/core/wire/peer/tests/golden.txt");
     let hex = golden.lines().filter_map(|line| line.split_once(' ')).map(|(_, hex)| hex);
-    let corpus = hex.map(bytes_of_hex).collect();
+    let corpus = hex.map(|it| hex::decode(it).expect("it is hexadecimal")).collect();
     let decode = |bytes: &[u8]| {
         let mut buffer = BytesMut::from(bytes);
         while let Ok(Some(frame)) = peer::decode(&mut buffer) {
@@ -362,7 +361,7 @@ fn records() -> Codec {
         [record(vec![entry(5)], 5), record(vec![entry(4), entry(6)], 6), record(vec![], 9)];
     let corpus = records.iter().map(encode_record).collect();
     let decode = |bytes: &[u8]| {
-        black_box(decode_unproven(bytes));
+        black_box(decode_unverified(bytes));
     };
     let seal = |bytes: &mut Vec<u8>| {
         // The length of the record, which is a multiple of 8.
@@ -384,13 +383,4 @@ fn contexts() -> Codec {
         black_box(decode_context(PartitionId(3), bytes).is_ok());
     };
     Codec { name: "context tokens", corpus: corpus.to_vec(), seal: unsealed, decode }
-}
-
-fn bytes_of_hex(hex: &str) -> Vec<u8> {
-    let pairs = hex.as_bytes().chunks_exact(2);
-    let byte = |pair: &[u8]| {
-        let digits = std::str::from_utf8(pair).expect("golden bytes are ASCII");
-        u8::from_str_radix(digits, 16).expect("golden bytes are hexadecimal")
-    };
-    pairs.map(byte).collect()
 }

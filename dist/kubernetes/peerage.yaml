@@ -75,6 +75,9 @@ spec:
                     app.kubernetes.io/name: peerage
       containers:
         - name: peerage
+          # If a release changes the peer protocol, its first pod cannot become ready, and the
+          # rollout stops there. Change the image, and then restart all pods at once:
+          #   kubectl delete pod -l app.kubernetes.io/name=peerage
           image: peerage:0.1.6
           env:
             - name: POD

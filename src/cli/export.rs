@@ -13,35 +13,17 @@ use super::host;
 use super::output::text::counted;
 use super::output::{Cell, Format, Printer, print_counts};
 use crate::tools::backup::status::TIMEOUT_MS;
-use crate::tools::export::rdb::RdbExport;
+use crate::tools::export::rdb::{Counts, RdbExport};
 use crate::tools::export::{self, Exported, JsonLines, PROGRESS_LENGTH, Rows};
 use crate::tools::host::Progress;
 use crate::tools::json_lines::{EXPIRY_FIELD, TYPE_COLUMN, Values};
 use crate::tools::output_file::{self, Draft, Kind, PRIVATE, Replace};
 use crate::tools::pages::Version;
 use crate::tools::parts::Part;
-use crate::tools::spreadsheet::BYTE_ORDER_MARK;
 
-const LINES: Kind = Kind {
-    name: "an export in JSON Lines",
-    matches: |start| start.starts_with(b"{\"key\":\""),
-    mode: PRIVATE,
-    is_shared: false,
-};
-const TABLE: Kind = Kind {
-    name: "an export in CSV",
-    matches: |start| {
-        let start = start.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(start);
-        start.starts_with(b"key,value,peerage_type,")
-    },
-    ..LINES
-};
-/// A file that Redis or Valkey has saved has a property with its version, and may be its only copy.
-const RDB: Kind = Kind {
-    name: "an RDB file of Peerage",
-    matches: |start| start.starts_with(b"REDIS") && start.get(9) != Some(&0xfa),
-    ..LINES
-};
+/// An export does not say which cluster or keys it is of, and may look like the input of an import.
+const EXPORT: Kind =
+    Kind { name: "an export", matches: |_| false, mode: PRIVATE, is_shared: false };
 
 /// Arguments of `export`.
 #[derive(Args, Debug)]
@@ -90,7 +72,7 @@ pub(crate) struct Export {
     /// Exit with 0 although other buckets or siblings are left out
     #[arg(long)]
     allow_partial: bool,
-    /// Replace FILE even if it is not an export in the same format
+    /// Replace FILE if it exists; an export that fails leaves it as it is
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -132,9 +114,7 @@ impl Export {
         } else {
             host.progress("export", Some(PROGRESS_LENGTH))
         };
-        let kind = if self.table().is_some() { &TABLE } else { &LINES };
-        let Exported { keys: count, skipped: left_out, omissions } =
-            self.with_output(kind, |out| self.write(out, &progress))?;
+        let exported = self.with_output(|out| self.write(out, &progress), |it| self.verdict(it))?;
         eprintln!("export: {}", progress.finish());
         if self.table().is_none() && self.csv_format().is_some() {
             eprintln!("export: the file holds JSON Lines; for CSV, name it *.csv and add -o csv");
@@ -142,12 +122,17 @@ impl Export {
             warn_if_misleading("export", Path::new(&self.file), Content::JsonLines);
         }
         if let Some(format) = self.client.output.filter(|_| self.file != "-") {
-            print_counts(format, &["exported", "left_out"], &[count, left_out])?;
+            print_counts(format, &["exported", "left_out"], &[exported.keys, exported.skipped])?;
         }
-        let values = counted(left_out, "value");
-        match (left_out, self.table()) {
+        self.verdict(&exported)
+    }
+
+    /// Fails if the export is incomplete.
+    fn verdict(&self, exported: &Exported) -> Result<(), Failure> {
+        let values = counted(exported.skipped, "value");
+        match (exported.skipped, self.table()) {
             (0, _) if self.allow_partial => Ok(()),
-            (0, _) => omissions.verdict(),
+            (0, _) => exported.omissions.verdict(),
             (_, Some(_)) => Err(Failure::Failed(format!(
                 "skipped {values} too large for one row; export JSON Lines to include every value"
             ))),
@@ -158,20 +143,25 @@ impl Export {
         }
     }
 
-    /// Writes to stdout, or to a file that gets its name only if `write` succeeds.
+    /// Writes to stdout, or to a file that gets its name only if `write` succeeds. To replace an
+    /// earlier file, the export must also pass `verdict`.
     fn with_output<T>(
         &self,
-        kind: &Kind,
         write: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
+        verdict: impl Fn(&T) -> Result<(), Failure>,
     ) -> Result<T, Failure> {
         if self.file == "-" {
             let mut out = io::stdout().lock();
             let written = write(&mut out)?;
             return out.flush().map(|()| written).map_err(Failure::output);
         }
-        let (path, replace) = (Path::new(&self.file), Replace::from_flag(self.replace));
-        let draft = Draft::begin(&host::system(), path, kind, replace)?;
+        let replace = if self.replace { Replace::Anything } else { Replace::EmptyOnly };
+        let draft = Draft::begin(&host::system(), Path::new(&self.file), &EXPORT, replace)?;
         let written = write(&mut draft.file())?;
+        if draft.replaces_data() {
+            let kept = |why| Failure::Failed(format!("{} was not replaced: {why}", self.file));
+            verdict(&written).map_err(kept)?;
+        }
         draft.commit().map(|()| written)
     }
 
@@ -235,7 +225,8 @@ impl Export {
             is_in_node: false,
             warn: &|text| eprintln!("export: warning: {text}"),
         };
-        let counts = self.with_output(&RDB, |out| export.write(client, out))?;
+        let counts =
+            self.with_output(|out| export.write(client, out), |it| self.rdb_verdict(it))?;
         warn_if_misleading("export", path, Content::Rdb);
         if let Some(format) = self.client.output {
             print_counts(
@@ -244,11 +235,15 @@ impl Export {
                 &[counts.keys, counts.with_siblings],
             )?;
         }
+        self.rdb_verdict(&counts)
+    }
+
+    fn rdb_verdict(&self, counts: &Counts) -> Result<(), Failure> {
         match counts.libraries_left_out {
             0 if self.allow_partial => Ok(()),
             0 => counts.omissions.verdict(),
             count => Err(Failure::Failed(format!(
-                "the file lacks {count} of the libraries of functions; Redis can load the rest"
+                "the export lacks {count} of the libraries of functions; Redis can load the rest"
             ))),
         }
     }

@@ -32,7 +32,7 @@ A record has a key and a value, and may have a ttl in seconds (-1 for none) and 
 without a value are stored whole, under their key or id.
 In JSON, a string value is stored as its characters; any other value is stored as compact JSON, with
 numbers exactly as written. With the encoding base64, the key and value are base64-encoded bytes.
-Other fields, empty rows and a title above the header are ignored.
+Other fields are listed and ignored. Empty rows and a title above the header are skipped.
 
 Examples:
   peerage import packages.jsonl
@@ -47,8 +47,9 @@ Examples:
   peerage import --from redis://127.0.0.1:6400 --follow --verify
   peerage import --from redis://127.0.0.1:6400 --follow --replace --delete-extra
 
-A key that exists with another value or TTL is kept and listed, unless --replace is given. An
-interrupted import can be run again. If a key appears twice, its last record wins, with a warning.
+A key that exists with another value or TTL is kept and listed, unless --replace is given. If a
+record differs only by expiring later, the key's TTL is extended, so an interrupted import can be
+run again. If a key appears twice, its last record wins, with a warning.
 Overloaded or unreachable nodes are retried for about a minute.
 Exit codes: 1 the listed records were not stored, or the file is ambiguous or damaged and nothing
 was stored, or the copy of a server is incomplete or differs; 3 the outcome of some records is
@@ -76,7 +77,8 @@ pub(crate) struct Import {
     /// Replace the keys and libraries of functions that exist and differ
     #[arg(long)]
     replace: bool,
-    /// Delete the keys that the server lacks, in all 16 databases unless one is chosen
+    /// Delete the keys that the server lacks, in all 16 databases unless one is chosen; a server
+    /// without any key is refused
     #[arg(long, requires = "from", conflicts_with = "file")]
     delete_extra: bool,
     /// Accept keys that the server lacks, which otherwise make --follow and --verify fail
@@ -125,7 +127,7 @@ pub(crate) struct Import {
     /// Character between the fields of a table, or `tab` [default: that of the header]
     #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
-    /// Encoding of a file that is neither UTF-8 nor UTF-16, such as windows-1252
+    /// Encoding of a file without a byte order mark, such as windows-1252
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
     /// Store every value as JSON text, so strings keep their quotes
@@ -146,6 +148,11 @@ pub(crate) struct Import {
 
 impl Import {
     pub(crate) fn run(&self) -> Result<(), Failure> {
+        let scheme = self.file.as_deref().and_then(|file| file.split_once("://"));
+        if let Some((scheme @ ("redis" | "rediss" | "kvdb"), _)) = scheme {
+            let text = format!("to copy a server, write `peerage import --from {scheme}://...`");
+            return Err(Failure::Usage(text));
+        }
         let url = self.from.as_deref().map(Url::parse).transpose()?;
         let mut client = self.client.outside_buckets().client()?;
         let import = import::Import {
@@ -162,8 +169,8 @@ impl Import {
         };
         import.run(&mut client, |tally| {
             let Some(format) = self.client.output else { return Ok(()) };
-            let counts = [tally.stored, tally.failed, tally.retried];
-            print_counts(format, &["stored", "failed", "retried"], &counts)
+            let counts = [tally.stored, tally.failed, tally.retried, tally.deleted.values().sum()];
+            print_counts(format, &["stored", "failed", "retried", "deleted"], &counts)
         })
     }
 

@@ -140,7 +140,7 @@ enum Command {
     Top(admin::top::Top),
     /// Show how the partitions of the ring are spread over the nodes
     Ring(admin::status::Ring),
-    /// Add, remove and upgrade nodes, change the replication factor, and wait for changes
+    /// Add, remove and replace nodes, change the replication factor, and wait for changes
     Cluster(admin::cluster::ClusterCommand),
     /// Show a key's replicas and the versions that each one holds
     Explain(admin::status::Explain),

@@ -1,10 +1,12 @@
 //! Free ports and temporary directories for short-lived local nodes.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{File, Permissions};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
 
 use super::failure::Failure;
 use super::host;
@@ -16,7 +18,7 @@ const CLUSTER_PORT_OFFSET: u16 = 1_000;
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
-    is_scratch: bool,
+    temporary: Option<TempDir>,
 }
 
 impl Directory {
@@ -24,25 +26,20 @@ impl Directory {
     pub(crate) fn new(asked: Option<&Path>, command: &str) -> Result<Self, Failure> {
         let Some(path) = asked else { return Self::unused(None, command) };
         output_file::create_folder(&host::system(), path)?;
-        Ok(Self { path: path.to_path_buf(), is_scratch: false })
+        Ok(Self { path: path.to_path_buf(), temporary: None })
     }
 
     /// Creates a private directory that did not exist. It is temporary unless `parent` is given.
     pub(crate) fn unused(parent: Option<&Path>, command: &str) -> Result<Self, Failure> {
         parent.map_or(Ok(()), |parent| output_file::create_folder(&host::system(), parent))?;
         let folder = parent.map_or_else(std::env::temp_dir, Path::to_path_buf);
-        let (process, mut attempt) = (std::process::id(), 0_u32);
-        loop {
-            let path = folder.join(format!("peerage-{command}-{process}-{attempt}"));
-            match DirBuilder::new().mode(0o700).create(&path) {
-                Ok(()) => return Ok(Self { path, is_scratch: parent.is_none() }),
-                // Left behind by this process, or by an earlier one with the same pid.
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists && attempt < 1_000 => {
-                    attempt += 1;
-                }
-                Err(error) => return Err(cannot_create(&path, &error)),
-            }
-        }
+        let created = tempfile::Builder::new()
+            .prefix(&format!("peerage-{command}-"))
+            .permissions(Permissions::from_mode(0o700))
+            .disable_cleanup(parent.is_some())
+            .tempdir_in(&folder)
+            .map_err(|error| cannot_create(&folder, &error))?;
+        Ok(Self { path: created.path().into(), temporary: parent.is_none().then_some(created) })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -51,14 +48,12 @@ impl Directory {
 
     /// Whether the directory is temporary.
     pub(crate) fn is_scratch(&self) -> bool {
-        self.is_scratch
+        self.temporary.is_some()
     }
 
     /// Removes the directory and its contents, if it is temporary.
     pub(crate) fn remove(&mut self) {
-        if std::mem::take(&mut self.is_scratch)
-            && let Err(error) = fs::remove_dir_all(&self.path)
-        {
+        if let Some(Err(error)) = self.temporary.take().map(TempDir::close) {
             eprintln!("peerage: cannot remove {}: {error}", self.path.display());
         }
     }

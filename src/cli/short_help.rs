@@ -2,7 +2,7 @@
 
 use clap::{Arg, Command};
 
-/// The commands that `peerage -h` describes. It only names the others.
+/// The commands that `peerage -h` describes. `--help` has the others.
 const MAIN_COMMANDS: &str = "serve dev get set del scan status ring cluster explain bucket sim";
 
 /// The options that are shown for the commands that have many.
@@ -31,12 +31,8 @@ const RARE_OPTIONS: &str = "host timeout-ms token-file tls-ca-file session-file 
 
 /// Hides all but the main commands and options.
 pub(super) fn shorten(root: Command) -> Command {
-    let names = root.get_subcommands().map(Command::get_name);
-    let others: Vec<&str> = names.filter(|name| !lists(MAIN_COMMANDS, name)).collect();
-    let footer = format!(
-        "More commands: {}\n\nStart with `peerage dev`. `peerage --help` describes every command.",
-        others.join(", ")
-    );
+    let footer = "Start with `peerage dev`. `peerage --help` also lists the other commands, such \
+                  as init, import,\nbackup and search.";
     root.after_help(footer).mut_subcommands(|command| {
         let name = command.get_name().to_owned();
         shorten_command(command, &name).hide(!lists(MAIN_COMMANDS, &name))

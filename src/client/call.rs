@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use peerage_core::api::search::SEARCH_COMMANDS;
-use peerage_core::api::{Consistency, Level, RequestId, Session, SessionExt};
+use peerage_core::api::{Consistency as Level, RequestId, Session};
 
 use super::json;
 
@@ -221,12 +221,6 @@ impl Call {
     /// Sets the consistency level.
     #[must_use]
     pub fn level(self, level: Level) -> Self {
-        self.consistency(level.into())
-    }
-
-    /// Like [`Call::level`], and also takes the levels that count replicas by site.
-    #[must_use]
-    pub fn consistency(self, level: Consistency) -> Self {
         self.text("level", level.name())
     }
 
@@ -325,7 +319,7 @@ mod tests {
 
     #[test]
     fn the_replica_count_is_sent_as_r_or_w() {
-        let local = Call::get(b"k").consistency(Consistency::Local).line();
+        let local = Call::get(b"k").level(Level::Local).line();
         assert_eq!(local, "{\"cmd\":\"GET\",\"key\":\"k\",\"level\":\"local\"}\n");
         let read = Call::get(b"k").level(Level::All).replicas(2).line();
         assert_eq!(read, "{\"cmd\":\"GET\",\"key\":\"k\",\"level\":\"all\",\"r\":2}\n");

@@ -166,11 +166,10 @@ impl Changes {
     }
 }
 
-#[easy_ext::ext(ChangesExt)]
 #[doc(hidden)]
-pub impl Changes {
+impl Changes {
     /// The request for the next batch.
-    fn next_call(&self) -> Call {
+    pub fn next_call(&self) -> Call {
         let mut call = Call::read("CHANGES").bytes(&[("prefix", &self.prefix)]);
         call = match &self.cursor {
             Some(cursor) => call.text("cursor", cursor),
@@ -186,7 +185,7 @@ pub impl Changes {
     }
 
     /// Moves past the reply to that request.
-    fn accept(&mut self, answer: &Answer) -> Result<ChangeBatch, String> {
+    pub fn accept(&mut self, answer: &Answer) -> Result<ChangeBatch, String> {
         let batch = ChangeBatch::of(answer)?;
         (self.cursor, self.is_caught_up) = (Some(batch.cursor.clone()), batch.is_caught_up);
         Ok(batch)

@@ -128,8 +128,7 @@ impl Call {
 
     /// DELETE of a key that holds `value`.
     pub fn delete_if_value(key: &[u8], value: &[u8]) -> Self {
-        // A node of the first release ignores `if_value`, but refuses `if_match`.
-        Self::write("DELETE").bytes(&[("key", key), ("if_value", value)]).if_present()
+        Self::write("DELETE").bytes(&[("key", key), ("if_value", value)])
     }
 
     /// Makes a SET depend on the key having no value.

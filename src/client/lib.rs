@@ -42,8 +42,8 @@
 //! Clone it for each concurrent task; clones copy the settings and share no state. Dropping a
 //! request's future drops the connection too, and the next request opens a new one.
 //!
-//! The documented items are those of `peerage::client`, and are as stable. The hidden ones serve
-//! the other crates of Peerage, and have no stable interface.
+//! The crate `peerage` exports this one as `peerage::client`. Hidden items serve the other crates
+//! of Peerage, and have no stable interface.
 
 mod answer;
 mod call;
@@ -68,7 +68,7 @@ use std::fmt;
 use std::time::Duration;
 
 pub use peerage_core::api::collection::Kind as ValueType;
-pub use peerage_core::api::{Consistency, Known, Level, RequestId};
+pub use peerage_core::api::{Consistency as Level, Known, RequestId};
 use peerage_core::causality::SessionToken;
 use peerage_core::limits;
 use tokio::io::DuplexStream;
@@ -76,13 +76,13 @@ use tokio::sync::mpsc;
 
 pub use answer::Answer;
 pub use call::{Call, Item, Kind};
-pub use changes::{Change, ChangeBatch, Changes, ChangesExt, is_temporary};
+pub use changes::{Change, ChangeBatch, Changes, is_temporary};
 use connection::Connection;
 pub use error::{Error, Reason, Refused, Unknown};
 pub use id::new_request_id;
 pub use request::{Context, Deleted, Request, Siblings, Written};
 pub use scan::{Page, Record, Scan};
-pub use search::{AnswerExt, Hit, Hits, ValueCount};
+pub use search::{Hit, Hits, ValueCount};
 pub use tls::Tls;
 pub use typed::{TypedSiblings, TypedValue};
 
@@ -385,7 +385,7 @@ impl Client {
             let node = &self.nodes[self.first];
             match self.open(node).await {
                 Ok(connection) => return Ok(connection),
-                // A node of an earlier release would lock this address out after a few retries.
+                // The other nodes would refuse for the same reason.
                 Err(reason) if !reason.is_of_this_node() => return Err(Refused::from(reason)),
                 Err(reason) => reasons.push(reason),
             }
@@ -395,20 +395,19 @@ impl Client {
     }
 }
 
-#[easy_ext::ext(ClientExt)]
 #[doc(hidden)]
-pub impl Client {
+impl Client {
     /// Sends each new connection to a node in this process.
-    fn connect_in_process(&mut self, streams: mpsc::Sender<DuplexStream>) {
+    pub fn connect_in_process(&mut self, streams: mpsc::Sender<DuplexStream>) {
         self.streams = Some(streams);
     }
 
-    fn node_count(&self) -> usize {
+    pub fn node_count(&self) -> usize {
         self.nodes.len()
     }
 
     /// Goes on with the node after the one at this address, or else after the present one.
-    fn leave_node(&mut self, node: Option<&str>) {
+    pub fn leave_node(&mut self, node: Option<&str>) {
         if self.nodes.len() > 1 {
             let named = self.nodes.iter().rposition(|known| Some(known.as_str()) == node);
             self.first = (named.unwrap_or(self.first) + 1) % self.nodes.len();
@@ -417,7 +416,7 @@ pub impl Client {
     }
 
     /// Merges the session tokens of concurrent requests or clients into this client's session.
-    fn join_sessions(&mut self, seen: impl Iterator<Item = String>) {
+    pub fn join_sessions(&mut self, seen: impl Iterator<Item = String>) {
         let Some(own) = &self.session else { return };
         let mut joined = SessionToken::default();
         for token in std::iter::once(own.clone()).chain(seen) {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 
 use super::{
-    Answer, Call, Client, Consistency, Error, Item, Kind, Known, Level, Reason, Refused, RequestId,
-    Scan, Unknown,
+    Answer, Call, Client, Error, Item, Kind, Known, Level, Reason, Refused, RequestId, Scan,
+    Unknown,
 };
 
 /// A request that is sent when it is awaited.
@@ -136,11 +136,6 @@ impl<'a, T> Request<'a, T> {
         Self { call: option(self.call), ..self }
     }
 
-    /// Replaces the function that reads the reply.
-    pub(super) fn read_with(self, read: fn(&Answer) -> Result<T, String>) -> Self {
-        Self { read, ..self }
-    }
-
     pub(super) fn map_call(self, change: impl FnOnce(Call) -> Call) -> Self {
         Self { call: change(self.call), ..self }
     }
@@ -149,11 +144,6 @@ impl<'a, T> Request<'a, T> {
     pub fn level(mut self, level: Level) -> Self {
         self.call = self.call.level(level);
         self
-    }
-
-    /// Like [`Self::level`], and also takes `local`, `each` and `available`.
-    pub fn consistency(self, level: Consistency) -> Self {
-        self.with(|call| call.consistency(level))
     }
 
     /// Sets the number of replicas required (R or W), overriding the level.
@@ -191,8 +181,8 @@ impl<'a, T> Request<'a, T> {
 
 impl Request<'_, Written> {
     /// Supersedes exactly the values that this context covers. Concurrent writes remain as
-    /// siblings. A linearizable bucket and primary-secondary mode keep none, so use
-    /// [`Request::if_match`] there.
+    /// siblings, and a concurrent delete is undone. To change a value atomically, use
+    /// [`Request::if_match`]. A linearizable bucket and primary-secondary mode keep no siblings.
     pub fn after(mut self, context: &Context) -> Self {
         self.call = self.call.text("context", context.token());
         self
@@ -307,7 +297,7 @@ impl Answer {
             .collect()
     }
 
-    /// Whether a request at [`Consistency::Available`] was served without a majority.
+    /// Whether a request at [`Level::Available`] was served without a majority.
     pub fn is_degraded(&self) -> bool {
         self.claim("degraded")
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use peerage_core::limits;
 
 use super::request::unreadable;
-use super::{Answer, Call, Client, Consistency, Error, Kind, Level};
+use super::{Answer, Call, Client, Error, Kind, Level};
 
 /// A scan over the keys of the whole cluster. A key that exists from the first page to the last is
 /// returned exactly once, even if nodes fail or return meanwhile.
@@ -27,7 +27,7 @@ pub struct Scan<'a> {
     page_keys: u64,
     filters: Vec<(&'static str, Vec<u8>)>,
     values: bool,
-    level: Option<Consistency>,
+    level: Option<Level>,
     /// Cursor of the next page; `None` once the scan is complete.
     cursor: Option<u64>,
     /// Records fetched but not yet returned.
@@ -78,12 +78,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Sets the consistency level.
-    pub fn level(self, level: Level) -> Self {
-        self.consistency(level.into())
-    }
-
-    /// Like [`Scan::level`], and also takes `local`, `each` and `available`.
-    pub fn consistency(mut self, level: Consistency) -> Self {
+    pub fn level(mut self, level: Level) -> Self {
         self.level = Some(level);
         self
     }
@@ -126,7 +121,7 @@ impl<'a> Scan<'a> {
             call = call.json("values", "true");
         }
         if let Some(level) = self.level {
-            call = call.consistency(level);
+            call = call.level(level);
         }
         let answer = self.client.call(&call).await?;
         let page = answer

@@ -145,9 +145,9 @@ impl Request<'_, Hits> {
         self.with(|call| call.json("threshold", &json))
     }
 
-    /// Adds an option that the reply must confirm, unless it is empty.
+    /// Adds an option, unless it is empty.
     fn refined(self, is_empty: bool, option: impl FnOnce(Call) -> Call) -> Self {
-        if is_empty { self } else { self.with(option).read_with(Answer::refined_hits) }
+        if is_empty { self } else { self.with(option) }
     }
 }
 
@@ -183,18 +183,5 @@ impl Answer {
 
     fn parsed<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
         serde_json::from_str(self.raw(name)?.get()).ok()
-    }
-}
-
-#[easy_ext::ext(AnswerExt)]
-#[doc(hidden)]
-pub impl Answer {
-    /// The same for a search with options that an older node would ignore.
-    fn refined_hits(&self) -> Result<Hits, String> {
-        if self.claim("refined") || self.is_not_found() {
-            self.hits()
-        } else {
-            Err("the node ignores filters, sorting and counts; upgrade it".to_owned())
-        }
     }
 }

@@ -2,8 +2,6 @@
 //!
 //! [`Client::get`] returns a collection as JSON text, and [`Client::set`] always stores a string.
 
-use peerage_core::api::collection::KindExt;
-
 use super::request::last_expiry_ms;
 use super::{Answer, Call, Client, Context, Request, ValueType, Written};
 

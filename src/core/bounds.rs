@@ -58,9 +58,6 @@ bounds! {
     /// How long a member may keep another's WAL position only in memory. If it crashes meanwhile,
     /// it cannot reveal a rollback by that much, which `--restored` does not rely on.
     PeerPositionsStored = "peer_positions_stored_ms", 200, 5_000;
-    /// Below feature level 6, how long a replica that has lost its locks delays the quorum writes
-    /// that need it. A transaction that takes half as long to lock its keys checks them again.
-    LostLocks = "lost_locks_ms", 1_000, crate::limits::PREPARE_MS_MAX;
 
     // Layouts.
     /// The layouts that a node keeps. One that has missed more skips the gap only on the word of a

@@ -1,17 +1,6 @@
-//! Small encodings that several formats share: LEB128 varints and hexadecimal.
-
-use std::fmt;
+//! LEB128 varints, which several formats share.
 
 use bytes::BufMut;
-
-/// Displays bytes as lowercase hexadecimal.
-pub struct Hex<'a>(pub &'a [u8]);
-
-impl fmt::Display for Hex<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
 
 /// Appends a varint: seven bits a byte, the lowest first.
 pub fn put_varint(out: &mut impl BufMut, mut value: u64) {

@@ -60,11 +60,6 @@ impl BucketId {
     pub fn is_internal(self) -> bool {
         self.0 >= Self::OWN
     }
-
-    #[doc(hidden)]
-    pub fn is_own(self) -> bool {
-        self.is_internal()
-    }
 }
 
 /// A point on the ring: 14 bits of slot, then 50 bits of hash.
@@ -151,19 +146,9 @@ impl Token {
     }
 
     #[must_use]
-    #[doc(hidden)]
-    pub fn with_mark(self, mark: u64) -> Self {
-        self.with_cluster_tag(mark)
-    }
-
     /// The cluster tag of a scan position; 0 = none.
     pub fn cluster_tag(self) -> u64 {
         self.cursor() % CURSOR_MARKS
-    }
-
-    #[doc(hidden)]
-    pub fn mark(self) -> u64 {
-        self.cluster_tag()
     }
 
     /// The cursor that clients see for this scan position.

@@ -4,8 +4,7 @@
 //! Both shells drive the core through the same codecs. A step is a plain function, so there is no
 //! polling order or callback to get wrong.
 //!
-//! This crate has no stable interface. Programs use the crate `peerage`, which exports the released
-//! items.
+//! This crate has no stable interface. Programs use the client in the crate `peerage`.
 //!
 //! Without the feature `node` it has only the value types, which is all that the client needs.
 
@@ -24,7 +23,6 @@ pub mod encoding;
 #[cfg(test)]
 mod fuzz;
 pub mod hash;
-pub mod legacy;
 pub mod limits;
 pub mod marks;
 pub mod ordering;

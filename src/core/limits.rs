@@ -18,8 +18,8 @@ pub const VALUE_BYTES_MAX_DEFAULT: usize = 16 * 1024 * 1024;
 /// The longest value that any setting may allow, in bytes. A record must fit a segment many times.
 pub const VALUE_BYTES_CEILING: usize = 16 * 1024 * 1024;
 /// Most keys of one `BULK_SET`, and most watched keys. More are refused with `batch_too_large`. It
-/// also bounds `MSET`, `MULTI` and an atomic `DEL` below feature level 5 and in convergent buckets,
-/// and `MSET` with `allow_mult`. Elsewhere a larger one needs a majority at any level.
+/// also bounds `MSET`, `MULTI` and an atomic `DEL` in convergent buckets, and `MSET` with
+/// `allow_mult`. Elsewhere a larger one needs a majority at any level.
 pub const BATCH_KEYS_MAX: usize = 10_000;
 /// The same for the bytes of keys and values.
 pub const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -155,11 +155,6 @@ pub const IMPORTED_COLLECTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// Memory for the names of the changed keys that `import --follow` has yet to copy. When it is
 /// full, every key is copied again.
 pub const FOLLOWED_KEYS_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Members of a convergent set, or fields and shares of a convergent hash, up to which a write may
-/// grow it below feature level 4. A merge may leave more.
-pub const CONVERGENT_ENTRIES_MAX: usize = 32_768;
-/// The same for a write of the whole collection, which must be able to restore such a merge.
-pub const CONVERGENT_RESTORED_ENTRIES_MAX: usize = 524_288;
 /// The writes of one convergent key in a MULTI, times the members in its own record. Beyond that,
 /// the MULTI is aborted.
 pub(crate) const CONVERGENT_BLOCK_WORK_MAX: usize = 1_000_000;
@@ -191,9 +186,6 @@ pub const REQUEST_MEMORY_MS: u64 = 600_000;
 /// arrive within ten minutes, the oldest are evicted. They take at most 1/8 of a shard's memory.
 /// The retry of a forgotten id has an unknown outcome, or is a new write if the id has no date.
 pub const REQUESTS_REMEMBERED: usize = 384 * 1024;
-/// The least deduplication window for parts of logged batches, in milliseconds. They do not expire,
-/// but their number has the same limit as request ids, and so has their age across a restart.
-pub const LOGGED_BATCH_DEDUP_MS: u64 = 86_400_000;
 /// The deduplication window for forwarded writes without a request id, in milliseconds: the longest
 /// client timeout.
 pub const FORWARDED_DEDUP_MS: u64 = TIMEOUT_MS_MAX as u64;
@@ -315,9 +307,6 @@ pub const CLIENT_BYTES_MIN: usize = 16 * 1024 * 1024;
 pub const PRESSURE_STALL_MS: u64 = 1_000;
 /// Size of one socket read under memory pressure, in bytes.
 pub const PRESSURE_READ_BYTES: usize = 4 * 1024;
-/// A usual value for `first_request_ms`, in milliseconds. Unless that is set, a connection may
-/// stay unused for ever.
-pub const FIRST_REQUEST_MS_DEFAULT: u64 = 60_000;
 /// Default authentication timeout, in milliseconds.
 pub const AUTH_MS_DEFAULT: u64 = 10_000;
 /// Default timeout from a request's first byte to its last, in milliseconds. It also applies
@@ -428,8 +417,6 @@ pub const DISK_SLOW_MS: u64 = 200;
 pub const CACHE_SHARE: usize = 4;
 /// Longest record that a cache takes, in bytes.
 pub const CACHED_RECORD_BYTES_MAX: usize = 4 * 1024;
-/// Not used, and kept for programs that name it. The tail cache takes half of the cache memory.
-pub const TAIL_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of records read from disk that a shard pins outside its cache while more reads are in
 /// flight; the previous generation may hold as much again. All records that one peer message needs
 /// should fit.
@@ -556,9 +543,6 @@ pub(crate) const SPANNING_TIMEOUT_MS: u64 = 10_000;
 /// Bytes of keys, values and pages that a transaction across partitions may read. The collections
 /// that it moves to another partition may have [`TRANSACTION_BYTES_MAX`].
 pub(crate) const SPANNING_READ_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
-/// How long a replica that has lost its data delays quorum writes that need it, in milliseconds.
-/// From feature level 6 on, it does so until it has rebuilt their partition.
-pub(crate) const PREPARE_MS_MAX: u64 = 3_000;
 /// The unfinished transactions across partitions that one partition records. Further ones are
 /// refused as overloaded.
 pub(crate) const INTENTS_MAX: usize = 1_024;
@@ -691,23 +675,6 @@ pub(crate) const HEADROOM_BYTES_AMPLE: usize = 4 * TRANSACTION_BYTES_MAX;
 pub const SCRUB_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Write-idle time after which non-urgent compactions run, in milliseconds.
 pub const COMPACTION_IDLE_MS: u64 = 10_000;
-
-// The released names.
-#[doc(hidden)]
-pub use self::{
-    BROADCAST_TIMEOUT_MS as BROADCAST_PATIENCE_MS,
-    CLIENT_TIMEOUT_MS_CEILING as PATIENCE_MS_CEILING, COMPACTION_IDLE_MS as CALM_MS,
-    DOT_LOG_ENTRIES_MAX as DOTS_NAMED_MAX, DOT_LOG_ENTRIES_MIN as DOTS_NAMED_MIN,
-    EXPIRY_CHECK_MS as EXPIRED_LOOK_MS, FORWARDED_DEDUP_MAX as PASSED_ON_REMEMBERED,
-    FORWARDED_DEDUP_MS as PASSED_ON_MEMORY_MS, HINT_BYTES_MIN as HINT_BYTES_LEAST,
-    LOGGED_BATCH_DEDUP_MS as OWED_MEMORY_MS, PENDING_HANDSHAKES_MAX as STRANGERS_MAX,
-    PRESSURE_READ_BYTES as PRESSED_READ_BYTES, PRESSURE_STALL_MS as PRESSED_MS,
-    REFUSAL_RECORDS_MAX as DENIALS_MAX, REPLICA_TIMEOUT_MS as MEMBER_PATIENCE_MS,
-    RETRY_MARKERS_MAX as RETRY_NOTES_MAX, RETRY_MARKERS_WATCHED_MAX as RETRY_NOTES_WATCHED_MAX,
-    UNAUTHENTICATED_ARGUMENTS_MAX as STRANGER_ARGUMENTS_MAX,
-    UNAUTHENTICATED_BYTES_MAX as STRANGER_BYTES_MAX,
-    UNAUTHENTICATED_REPLY_BYTES_MAX as STRANGER_REPLY_BYTES_MAX,
-};
 
 const _: () = {
     assert!(EXPIRED_KEPT_MS + EXPIRY_CHECK_MS < 60_000);

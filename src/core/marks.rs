@@ -34,7 +34,6 @@ pub const NAMES: &[&str] = &[
     "a read was refused because every replica was behind its session",
     "a read waited for an intent",
     "the acknowledgement of a write waited for an intent",
-    "a write met a replica that had been without its locks for long",
     // The change feed.
     "the journal of the change feed dropped an entry",
     "a poll of the change feed stopped within the journal",
@@ -341,11 +340,6 @@ pub const NAMES: &[&str] = &[
     "a suspected node began a new incarnation",
     "a node was declared down",
     "a frame was refused by its checksum",
-    "a shard was upgraded from level 1",
-    "a shard was upgraded from level 2",
-    "a shard was upgraded from level 3",
-    "a shard was upgraded from level 4",
-    "a shard was upgraded during a ring change",
     // Ring changes.
     "a message waited for the layout of its sender",
     "a read waited for the ring epoch of its session",

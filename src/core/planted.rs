@@ -1,6 +1,6 @@
 //! Planted bugs: mutation testing that measures whether the simulator finds real mistakes.
 //!
-//! Each bug is written as `if planted(Bug::...)` or `if planted(ExtraBug::...)` at the line where a
+//! Each bug is written as `if planted(Bug::...)` at the line where a
 //! programmer would make it. In the default build `planted` is a constant false, so the core's
 //! machine code is unaffected. With the Cargo feature `planted-bugs`, a simulated run can enable
 //! one bug. This is the only file whose code depends on a feature, which `tests/tidy` enforces.
@@ -41,7 +41,7 @@ macro_rules! bugs {
 }
 
 bugs! {
-    /// A bug that can be planted. This list is public and exhaustive, so it never grows.
+    /// A bug that can be planted.
     pub enum Bug;
 
     /// Objects are filled with each actor's highest event in the clock, ignoring gaps, so a write
@@ -232,12 +232,6 @@ bugs! {
     SearchCountsTwice = "search-counts-twice",
     /// A full index queue drops changes without having their partition walked again. F2.
     IndexOverflowForgotten = "index-overflow-forgotten",
-}
-
-bugs! {
-    /// A bug that is not part of the public API. Add new bugs here.
-    pub enum ExtraBug;
-
     /// The journal of the change feed drops its oldest entries without noting that, so a slow
     /// consumer misses changes and gets no reset. CF1.
     FeedGap = "feed-gap",
@@ -352,12 +346,8 @@ bugs! {
     ValueFreedWithVote = "value-freed-with-vote",
     /// A plain write is timestamped by its leader's own wall clock, however slow. K1.
     SetTrustsOwnClock = "set-trusts-own-clock",
-    /// A quorum read has the envelope of feature level 4 at every level. P3.
-    NewMessageBeforeUpgrade = "new-message-before-upgrade",
     /// The health of a node ignores that a bucket is paused. HC1.
     HealthIgnoresPause = "health-ignores-pause",
-    /// An upgrade resets the settings that level 1 lacks, whatever level it comes from. L1.
-    UpgradeResetsSettings = "upgrade-resets-settings",
     /// A write does not wake the clients that are blocked on its key. M6.
     WriteWakesNobody = "write-wakes-nobody",
     /// Only the gateways of two sites repair each other, even if they cannot. C1.
@@ -460,8 +450,6 @@ bugs! {
     StalledReplicaLeads = "stalled-replica-leads",
     /// A node reports that it is settled before it has caught up with its logs. V4.
     SettledWhileBehind = "settled-while-behind",
-    /// A node says that it has caught up although a member has a newer layout. V4.
-    SettledInOldLayout = "settled-in-old-layout",
     /// The members leave the ballot of a crashed proposer open until the next change. V1.
     BallotLeftOpen = "ballot-left-open",
     /// A full replica refuses to catch up with a log that has no majority without it. Expected
@@ -521,58 +509,15 @@ bugs! {
     RoundNotGuarded = "round-not-guarded",
 }
 
-/// A bug of either list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum AnyBug {
-    Public(Bug),
-    Extra(ExtraBug),
-}
-
 impl Bug {
+    /// The names of all bugs.
+    pub fn names() -> Vec<&'static str> {
+        Self::ALL.iter().map(|bug| bug.name()).collect()
+    }
+
     /// The bug of this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|bug| bug.name() == name)
-    }
-}
-
-impl AnyBug {
-    pub fn all() -> impl Iterator<Item = Self> {
-        let public = Bug::ALL.iter().copied().map(Self::Public);
-        public.chain(ExtraBug::ALL.iter().copied().map(Self::Extra))
-    }
-
-    pub fn names() -> Vec<&'static str> {
-        Self::all().map(Self::name).collect()
-    }
-
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::all().find(|bug| bug.name() == name)
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Public(bug) => bug.name(),
-            Self::Extra(bug) => bug.name(),
-        }
-    }
-
-    pub fn about(self) -> &'static str {
-        match self {
-            Self::Public(bug) => bug.about(),
-            Self::Extra(bug) => bug.about(),
-        }
-    }
-}
-
-impl From<Bug> for AnyBug {
-    fn from(bug: Bug) -> Self {
-        Self::Public(bug)
-    }
-}
-
-impl From<ExtraBug> for AnyBug {
-    fn from(bug: ExtraBug) -> Self {
-        Self::Extra(bug)
     }
 }
 
@@ -582,21 +527,21 @@ pub const AVAILABLE: bool = cfg!(feature = "planted-bugs");
 /// Whether `bug` is enabled on this thread.
 #[cfg(not(feature = "planted-bugs"))]
 #[inline]
-pub(crate) const fn planted(_bug: impl Into<AnyBug> + Copy) -> bool {
+pub(crate) const fn planted(_bug: Bug) -> bool {
     false
 }
 
 /// Whether `bug` is enabled on this thread.
 #[cfg(feature = "planted-bugs")]
-pub(crate) fn planted(bug: impl Into<AnyBug> + Copy) -> bool {
-    active::holds(bug.into())
+pub(crate) fn planted(bug: Bug) -> bool {
+    active::holds(bug)
 }
 
 /// Runs `act` with a bug planted in this thread, or with none.
 ///
 /// # Panics
 /// When a bug is named in a build that cannot plant it: the run would prove nothing.
-pub fn with<T>(bug: Option<AnyBug>, act: impl FnOnce() -> T) -> T {
+pub fn with<T>(bug: Option<Bug>, act: impl FnOnce() -> T) -> T {
     assert!(AVAILABLE || bug.is_none(), "this build has no planted bugs; see AVAILABLE");
     #[cfg(feature = "planted-bugs")]
     let _guard = active::plant(bug);
@@ -608,20 +553,20 @@ pub fn with<T>(bug: Option<AnyBug>, act: impl FnOnce() -> T) -> T {
 mod active {
     use std::cell::Cell;
 
-    use crate::planted::AnyBug;
+    use crate::planted::Bug;
 
     thread_local! {
-        static PLANTED: Cell<Option<AnyBug>> = const { Cell::new(None) };
+        static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
     /// Removes the bug on drop, even if the run panics.
-    pub(super) struct Guard(Option<AnyBug>);
+    pub(super) struct Guard(Option<Bug>);
 
-    pub(super) fn plant(bug: Option<AnyBug>) -> Guard {
+    pub(super) fn plant(bug: Option<Bug>) -> Guard {
         Guard(PLANTED.replace(bug))
     }
 
-    pub(super) fn holds(bug: AnyBug) -> bool {
+    pub(super) fn holds(bug: Bug) -> bool {
         PLANTED.get() == Some(bug)
     }
 
@@ -638,8 +583,8 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_round_trip() {
-        for bug in AnyBug::all() {
-            assert_eq!(AnyBug::from_name(bug.name()), Some(bug));
+        for bug in Bug::ALL.iter().copied() {
+            assert_eq!(Bug::from_name(bug.name()), Some(bug));
             assert!(bug.about().trim().ends_with('.'), "{} is described", bug.name());
         }
         assert_eq!(Bug::from_name("none"), None);
@@ -648,7 +593,7 @@ mod tests {
     #[test]
     fn a_bug_is_planted_only_during_its_run() {
         let bug = Bug::TornFill;
-        let planted_inside = with(AVAILABLE.then_some(bug.into()), || planted(bug));
+        let planted_inside = with(AVAILABLE.then_some(bug), || planted(bug));
         assert_eq!(planted_inside, AVAILABLE);
         assert!(!planted(bug));
     }

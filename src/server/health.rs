@@ -8,9 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use peerage_core::api::Capability;
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::LayoutExt;
 use peerage_core::config::Durability;
 use peerage_core::limits::{
     DISK_SLOW_MS, DISK_STALLED_MS, MEMORY_WARNING_PERCENT, SHARD_STUCK_MS, SWEEP_MS,
@@ -18,12 +16,11 @@ use peerage_core::limits::{
 };
 use peerage_core::shard::{ShardId, ShardStatus};
 use peerage_core::time::Mono;
-use peerage_core::wire::{Condition, Conditions, GaugesExt, peer};
+use peerage_core::wire::{Condition, Conditions, peer};
 use tokio::time::{Duration, sleep};
 
 use super::shared::Shared;
 use super::threads::shard::Mail;
-use crate::log_target::log;
 
 /// A shard that has refused values is out of memory while it is this full, in thousandths. Below
 /// that, only writes that wait for the disk can make it refuse, and only for a moment.
@@ -149,7 +146,7 @@ pub(super) fn publish_flushes(shared: &Shared, shard: ShardId, status: &ShardSta
     for flush in
         status.flushes.iter().filter(|flush| !flush.is_running() && !before.contains(flush))
     {
-        log!(WARN, node = %shared.name, "{flush}");
+        tracing::warn!(node = %shared.name, "{flush}");
     }
 }
 
@@ -158,6 +155,7 @@ pub(super) async fn watch(shared: Arc<Shared>) {
     let (mut told, mut told_full) = (BTreeSet::new(), BTreeSet::new());
     loop {
         review(&shared);
+        shared.stats.gauges.expire_protocol_mismatches(shared.clock.mono());
         let (sick, full) = exchange(&shared);
         if full != told_full {
             for mailbox in &shared.shards {
@@ -189,8 +187,7 @@ pub(super) fn review(shared: &Shared) {
     let (memory, budget) = (&shared.memory, shared.memory.budget().total as u64);
     gauges.set_memory(budget, memory.clients() as u64, memory.stores() as u64, fill);
     if fill >= MEMORY_WARNING_PERCENT && !*has_warned {
-        log!(WARN,
-            node = %shared.name,
+        tracing::warn!(node = %shared.name,
             "{fill} % of the memory for keys is in use; new values are refused at 100 %"
         );
     }
@@ -202,10 +199,10 @@ pub(super) fn review(shared: &Shared) {
     for condition in now.iter().filter(|&condition| !before.has(condition)) {
         let (what, advice) =
             (condition.describe("this node"), condition.advice(&shared.view.borrow()));
-        log!(WARN, node = %shared.name, condition = condition.name(), "{what}; {advice}");
+        tracing::warn!(node = %shared.name, condition = condition.name(), "{what}; {advice}");
     }
     for condition in before.iter().filter(|&condition| !now.has(condition)) {
-        log!(INFO, node = %shared.name, "{}", condition.recovery());
+        tracing::info!(node = %shared.name, "{}", condition.recovery());
     }
 }
 
@@ -230,16 +227,10 @@ fn current_conditions(shared: &Shared) -> Conditions {
 /// Returns the members that are sick, and those that are full.
 fn exchange(shared: &Shared) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
     let own = shared.stats.gauges.conditions();
-    let may_send = shared
-        .view
-        .borrow()
-        .layout
-        .as_ref()
-        .is_some_and(|layout| layout.supports(Capability::HealthReports));
+    let has_layout = shared.view.borrow().layout.is_some();
     let reported: BTreeMap<_, _> = shared.peers.change(|peers| {
         let links = peers.values().filter_map(|links| links.control.as_ref());
-        for link in links.clone().filter(|link| may_send && link.protocol >= 3) {
-            let own = own.known_in(link.protocol);
+        for link in links.clone().filter(|_| has_layout) {
             if link.conditions_sent.load(Relaxed) != own.0
                 && link.push(peer::encode_conditions(own))
             {

@@ -4,7 +4,7 @@
 //! its data directory, and several nodes can run in one process. The shell only moves bytes and
 //! messages; it makes no protocol decisions.
 //!
-//! This crate has no stable interface. Programs use the released items in `peerage::server`.
+//! This crate has no stable interface.
 
 #![allow(missing_docs, reason = "some items are public only for the command line")]
 
@@ -12,15 +12,14 @@ mod audit;
 mod client;
 mod data_dir;
 mod exposure;
-mod extras;
 mod fault_injection;
 mod health;
 mod http;
-mod log_target;
 pub mod logging;
 mod memory;
 mod metrics;
 mod node;
+mod options;
 mod os;
 mod panic;
 mod peer;
@@ -34,18 +33,14 @@ mod threads;
 mod tls;
 mod usage;
 
-pub use node::{
-    Failure, Node, NodeExt, NodeOptions, StartError, check_settings, memory_budget, shard_count,
-};
-pub use peer::LinkControlExt;
+pub use node::{Failure, Node, StartError, check_settings, memory_budget, shard_count};
 pub use peerage_core::redis::notifications::EventFlags;
 
 pub use client::rdb::RdbWriter;
 pub use data_dir::identity::IdentityError;
 pub use data_dir::{DirectoryError, may_belong_to};
-pub use extras::Extras;
 pub use memory::tune_allocator;
-pub use metrics::{Counter, Metrics};
+pub use options::NodeOptions;
 pub use peer::link_control::LinkControl;
 pub use search::default_model_dir;
 pub use tls::{TlsMode, TlsOptions};

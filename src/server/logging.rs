@@ -21,8 +21,6 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
-use crate::log_target::log;
-
 /// How long a process that is about to exit waits for each stream.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -102,7 +100,7 @@ pub fn install(level: &str, format: LogFormat) -> io::Result<()> {
 /// `PEERAGE_LOG` applies, or else `info`.
 pub fn set_level(level: Option<&str>) {
     let filter = match level {
-        Some(level) => EnvFilter::new(format!("{level},peerage::server::audit=info")),
+        Some(level) => EnvFilter::new(format!("{level},peerage_server::audit=info")),
         None => filter_or("info"),
     };
     if let Some(handle) = FILTER.get() {
@@ -112,14 +110,20 @@ pub fn set_level(level: Option<&str>) {
 }
 
 fn filter_or(level: &str) -> EnvFilter {
-    EnvFilter::try_from_env("PEERAGE_LOG").unwrap_or_else(|_unset| EnvFilter::new(level))
+    let given = std::env::var("PEERAGE_LOG").ok().and_then(|text| parse_filter(&text));
+    given.unwrap_or_else(|| EnvFilter::new(level))
+}
+
+/// The manual calls this crate `peerage::server`.
+fn parse_filter(text: &str) -> Option<EnvFilter> {
+    EnvFilter::try_new(text.replace("peerage::server", "peerage_server")).ok()
 }
 
 /// Prints a status line on stdout. In the JSON format it is a log line instead, because log
 /// collectors merge the two streams.
 pub fn status(line: &str) {
     match OUTPUT.get() {
-        Some(Output { format: LogFormat::Json, .. }) => log!(INFO, "{line}"),
+        Some(Output { format: LogFormat::Json, .. }) => tracing::info!("{line}"),
         Some(output) => output.stdout.push(format!("{line}\n").into_bytes()),
         None => drop(writeln!(io::stdout(), "{line}")),
     }
@@ -128,7 +132,7 @@ pub fn status(line: &str) {
 /// Prints a warning on stderr, whether or not logging is installed.
 pub fn warning(text: &str) {
     match OUTPUT.get() {
-        Some(Output { format: LogFormat::Json, .. }) => log!(WARN, "{text}"),
+        Some(Output { format: LogFormat::Json, .. }) => tracing::warn!("{text}"),
         Some(_) | None => plain(text),
     }
 }
@@ -136,7 +140,7 @@ pub fn warning(text: &str) {
 /// Prints an error on stderr, whether or not logging is installed.
 pub fn error(text: &str) {
     match OUTPUT.get() {
-        Some(Output { format: LogFormat::Json, .. }) => log!(ERROR, "{text}"),
+        Some(Output { format: LogFormat::Json, .. }) => tracing::error!("{text}"),
         Some(_) | None => plain(text),
     }
 }
@@ -233,7 +237,7 @@ fn copy(queue: &Receiver<Vec<u8>>, mut out: impl Write, counts: &Counts) {
         let dropped = counts.dropped.load(Ordering::Relaxed);
         if is_written && dropped > reported {
             let count = dropped - std::mem::replace(&mut reported, dropped);
-            log!(WARN, "log lines dropped while the output was blocked or closed: {count}");
+            tracing::warn!("log lines dropped while the output was blocked or closed: {count}");
         }
         counts.finish(is_written);
     }
@@ -259,6 +263,15 @@ mod tests {
         let mut written = Vec::new();
         reader.read_to_end(&mut written).unwrap();
         assert_eq!(written.len(), (count - dropped) * line.len());
+    }
+
+    #[test]
+    fn the_filter_in_the_manual_selects_the_modules_of_this_crate() {
+        let filter = parse_filter("info,peerage::server::logging=debug").unwrap();
+        let logs = tracing_subscriber::registry().with(filter);
+        assert!(tracing::subscriber::with_default(logs, || tracing::enabled!(
+            tracing::Level::DEBUG
+        )));
     }
 
     #[test]

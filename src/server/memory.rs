@@ -36,7 +36,6 @@ use peerage_core::shard::ShardId;
 
 use super::os::cgroup;
 use super::peer::queue::LinkMemory;
-use crate::log_target::log;
 
 /// The assumed memory size if the system does not report one, in bytes.
 const UNKNOWN_BYTES: u64 = 1024 * 1024 * 1024;
@@ -112,8 +111,7 @@ pub fn tune_allocator(config: &Config) {
 pub(crate) fn warn_if_over_limit(config: &Config) {
     let (budget, limit) = (Budget::of(config).total as u64, available(Path::new("/")));
     if budget >= limit {
-        log!(
-            WARN,
+        tracing::warn!(
             "the memory budget of {budget} bytes does not fit the {limit} bytes of this machine or \
              cgroup; the system may kill the node"
         );

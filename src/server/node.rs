@@ -7,24 +7,22 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use peerage_core::api::{Mode, Replication, Tokens};
 use peerage_core::causality::{NodeId, PartitionClock};
 use peerage_core::cluster::{
-    Cluster, ClusterExt, GOSSIP_MS_DEFAULT, Phase, RollbackStatus, SITE_DEFAULT, Secret, Settings,
-    View, check_site_name, qualified_zone, split_zone,
+    Cluster, GOSSIP_MS_DEFAULT, Phase, RollbackStatus, SITE_DEFAULT, Secret, Settings, View,
+    check_site_name, qualified_zone, split_zone,
 };
 use peerage_core::config::Config;
 use peerage_core::limits;
 use peerage_core::shard::{self, HintBytes, Shard, ShardConfig, ShardId, SyncConfig};
-use peerage_core::store::{
-    CorruptionExt, Recovered, RecoveredShard, WalConfig, WalError, WalStatus,
-};
+use peerage_core::store::{Recovered, RecoveredShard, WalConfig, WalError};
 use peerage_core::turn::Worker;
-use peerage_core::wire::{Discovery, Facts, GaugesExt, Readiness};
+use peerage_core::wire::{Discovery, Facts, Readiness};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use thiserror::Error;
@@ -38,14 +36,12 @@ use super::data_dir::files::Files;
 use super::data_dir::token_history::TokenHistory;
 use super::data_dir::{Directory, DirectoryError, restored};
 use super::exposure::{Exposure, advertised_host, is_host_name};
-use super::extras::Extras;
 use super::fault_injection::Injection;
 use super::health::Health;
 use super::memory::{Budget, Memory};
-use super::metrics::Metrics;
+use super::options::NodeOptions;
 use super::os::clock::Clock;
 use super::os::fd_limit;
-use super::peer::link_control::LinkControl;
 use super::peer::links::Peers;
 use super::peer::seeds;
 use super::search::{self, IndexQueue};
@@ -57,19 +53,6 @@ use super::threads::wal::{OpenWal, WalQueue};
 use super::threads::{self, control, readers, wal};
 use super::tls::{Tls, renewal};
 use super::{http, panic};
-use crate::log_target::log;
-
-/// Startup options that a node may share with other nodes in its process.
-#[derive(Clone, Debug, Default)]
-pub struct NodeOptions {
-    /// Simulated network partitions between the nodes of this process.
-    pub links: LinkControl,
-    /// The cluster secret that authenticates peers. Without one, a node with tokens admits no peer,
-    /// and any other node admits all.
-    pub secret: Option<Secret>,
-    /// The accepted client tokens; `None` disables client authentication.
-    pub tokens: Option<Arc<Tokens>>,
-}
 
 /// A running node. Dropping it is [`Node::kill`].
 #[derive(Debug)]
@@ -167,8 +150,63 @@ impl StartError {
 
 impl Node {
     /// Starts all of a node's threads and returns once it is listening. Blocks during log recovery.
+    #[expect(clippy::needless_pass_by_value, reason = "callers build the options for one start")]
     pub fn start(config: Config, options: NodeOptions) -> Result<Self, StartError> {
-        Self::start_with(config, options, &Extras::default())
+        check_settings(&config, &options)?;
+        super::memory::warn_if_over_limit(&config);
+        let clock = Clock::start();
+        let addresses = Addresses::bind(&config, &options, clock)?;
+        let directory = Directory::open(
+            &config.data_dir,
+            config.node_id.as_deref(),
+            &addresses.advertised(addresses.client_port),
+        )?;
+        let restored = restored::open(&config.data_dir, options.is_restored)?;
+        let name = directory.identity.name.clone();
+        let shards = shard_count(&config);
+        let mut wal = open_wal(&config, &directory, shards, clock)?;
+        let recovered = wal.take_recovered();
+        let zone = qualified_zone(options.site.as_deref().unwrap_or(SITE_DEFAULT), &config.zone);
+        let config = Config { zone, ..config };
+        let cluster =
+            control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
+        exposure(&config, &options).check_peers(cluster.has_peers())?;
+        let mut cluster = cluster.with_options(options.cluster.clone());
+        let mut clocks = recovered.shards.iter().flat_map(|shard| shard.clocks.values());
+        let is_empty = clocks.all(PartitionClock::is_empty);
+        cluster.set_empty(is_empty);
+        check_unnamed_loss(&mut cluster, &name, &recovered)?;
+        cluster.set_restored(restored);
+        let has_fixed_port = config.cluster_port.unwrap_or(config.port) != 0;
+        let may_be_stray = is_empty && config.seeds.is_empty() && has_fixed_port;
+        for name in config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
+            cluster.set_seed_addresses(name, Vec::new());
+        }
+        let shared = share(config, &options, name, &directory, &addresses, shards, clock);
+        shared.rdb.writer.get_or_init(|| options.rdb_writer);
+        shared.publish_fingerprints();
+        shared.stats.gauges.configure(options.slow_log, options.keyspace_events);
+        if options.cluster.mode == Some(Mode::PrimarySecondary) {
+            shared.stats.gauges.set_replication(Some(Replication::default()));
+        }
+        Discovery::of(&shared.stats.gauges).own.sentinel_port = options.sentinel_port;
+        Discovery::of(&shared.stats.gauges).own.redis_cluster_port = options.redis_cluster_port;
+        let mut node = Self {
+            shared: Arc::new(shared),
+            threads: Vec::new(),
+            announced: None,
+            http: addresses.http,
+            _directory: directory,
+        };
+        node.start_wal(wal)?;
+        node.start_shards(recovered, &options, restored.is_some())?;
+        node.start_index(&options)?;
+        node.start_control(cluster, addresses.sockets, may_be_stray)?;
+        if let Some(http) = &node.http {
+            http.attach(Arc::clone(&node.shared));
+        }
+        super::memory::release_to_os();
+        Ok(node)
     }
 
     /// The address for clients (newline-JSON and RESP).
@@ -212,13 +250,51 @@ impl Node {
     }
 
     /// The node's counters since startup.
-    pub fn metrics(&self) -> &Metrics {
+    #[cfg(test)]
+    pub(crate) fn metrics(&self) -> &super::metrics::Metrics {
         &self.shared.stats.metrics
     }
 
-    /// The log's counters and gauges.
-    pub fn log_status(&self) -> WalStatus {
-        *self.shared.stats.log_status.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The URL of the console, if the node serves HTTP.
+    pub fn http_url(&self) -> Option<String> {
+        let scheme = if self.shared.security.tls.is_some() { "https" } else { "http" };
+        Some(format!("{scheme}://{}/", self.http.as_ref()?.addr))
+    }
+
+    /// Whether the node is the primary of a primary-secondary cluster.
+    pub fn is_primary(&self) -> bool {
+        self.shared.stats.gauges.replication().is_some_and(|it| it.primary == Some(self.id()))
+    }
+
+    /// Why the node cannot serve quorum requests now, leaving aside replicas that are rebuilding.
+    pub fn obstacle(&self) -> Option<String> {
+        Readiness::of(&self.view(), &self.shared.stats.gauges, None).obstacle
+    }
+
+    /// Replaces the accepted client tokens, if the node requires any. Connections whose token is
+    /// gone must authenticate again.
+    pub fn replace_tokens(&self, tokens: Tokens) {
+        self.shared.replace_tokens(tokens);
+    }
+
+    /// Replaces the cluster secrets, if the node has any. Peers that have one of them stay linked.
+    pub fn replace_secrets(&self, secrets: Vec<Secret>) {
+        self.shared.replace_secrets(secrets);
+    }
+
+    /// Applies `memory_bytes` and `sync_bytes_per_s`, or neither if one is out of range.
+    pub fn set_limits(&self, config: &Config) -> Result<(), StartError> {
+        self.shared.set_limits(config)
+    }
+
+    /// Reads the TLS files again, if the node has any, and reports the outcome.
+    pub fn reload_certificates(&self) {
+        renewal::reload(&self.shared);
+    }
+
+    /// Shows in STATUS why the last reload of one kind of file has failed, or that it has not.
+    pub fn report_reload(&self, kind: &'static str, failure: Option<String>) {
+        self.shared.report_reload(kind, failure);
     }
 
     /// Shuts down gracefully: stops accepting connections, drains in-flight requests (10 s at
@@ -266,7 +342,7 @@ impl Node {
     fn start_shards(
         &mut self,
         found: Recovered,
-        extras: &Extras,
+        options: &NodeOptions,
         is_restored: bool,
     ) -> Result<(), StartError> {
         let shards = self.shared.shard_count();
@@ -295,10 +371,10 @@ impl Node {
             core.set_restored(is_restored);
             core.set_segment_bytes(self.shared.config.segment_bytes);
             core.set_content_check_pause_ms(Some(limits::CONTENT_CHECK_PAUSE_MS));
-            core.set_redirect(extras.redirect);
-            core.set_page_bytes(extras.page_bytes);
-            core.set_keyspace_events(extras.keyspace_events);
-            core.set_awaits_bootstrap(!extras.cluster.peer_names.is_empty());
+            core.set_redirect(options.redirect);
+            core.set_page_bytes(options.page_bytes);
+            core.set_keyspace_events(options.keyspace_events);
+            core.set_awaits_bootstrap(!options.cluster.peer_names.is_empty());
             let worker = Worker::new(core, store);
             self.spawn(&format!("shard-{index}"), move |shared| {
                 if let Err(error) = threads::shard::run(shared, shard, worker) {
@@ -309,9 +385,9 @@ impl Node {
         Ok(())
     }
 
-    fn start_index(&mut self, extras: &Extras) -> Result<(), StartError> {
+    fn start_index(&mut self, options: &NodeOptions) -> Result<(), StartError> {
         let folder = self.shared.config.data_dir.join("index");
-        let model_dir = extras.model_dir.clone().unwrap_or_else(search::default_model_dir);
+        let model_dir = options.model_dir.clone().unwrap_or_else(search::default_model_dir);
         self.spawn("index", move |shared| search::run(shared, &folder, model_dir))
     }
 
@@ -360,115 +436,6 @@ impl Node {
     }
 }
 
-#[easy_ext::ext(NodeExt)]
-pub impl Node {
-    /// As [`Node::start`], with further settings.
-    fn start_with(
-        config: Config,
-        options: NodeOptions,
-        extras: &Extras,
-    ) -> Result<Node, StartError> {
-        check_settings(&config, &options, extras)?;
-        super::memory::warn_if_over_limit(&config);
-        let clock = Clock::start();
-        let addresses = Addresses::bind(&config, extras, clock)?;
-        let directory = Directory::open(
-            &config.data_dir,
-            config.node_id.as_deref(),
-            &addresses.advertised(addresses.client_port),
-        )?;
-        let restored = restored::open(&config.data_dir, extras.is_restored)?;
-        let name = directory.identity.name.clone();
-        let shards = shard_count(&config);
-        let mut wal = open_wal(&config, &directory, shards, clock)?;
-        let recovered = wal.take_recovered();
-        let zone = qualified_zone(extras.site.as_deref().unwrap_or(SITE_DEFAULT), &config.zone);
-        let config = Config { zone, ..config };
-        let cluster =
-            control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
-        exposure(&config, &options).check_peers(cluster.has_peers())?;
-        let mut cluster = cluster.with_options(extras.cluster.clone());
-        let mut clocks = recovered.shards.iter().flat_map(|shard| shard.clocks.values());
-        let is_empty = clocks.all(PartitionClock::is_empty);
-        cluster.set_empty(is_empty);
-        check_unnamed_loss(&mut cluster, &name, &recovered)?;
-        cluster.set_restored(restored);
-        let has_fixed_port = config.cluster_port.unwrap_or(config.port) != 0;
-        let may_be_stray = is_empty && config.seeds.is_empty() && has_fixed_port;
-        for name in config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
-            cluster.set_seed_addresses(name, Vec::new());
-        }
-        let shared = share(config, options, name, &directory, &addresses, shards, clock);
-        shared.rdb.writer.get_or_init(|| extras.rdb_writer);
-        shared.replace_secrets([shared.security.secrets(), extras.more_secrets.clone()].concat());
-        shared.publish_fingerprints();
-        shared.stats.gauges.configure(extras.slow_log, extras.keyspace_events);
-        if extras.cluster.mode == Some(Mode::PrimarySecondary) {
-            shared.stats.gauges.set_replication(Some(Replication::default()));
-        }
-        Discovery::of(&shared.stats.gauges).own.sentinel_port = extras.sentinel_port;
-        Discovery::of(&shared.stats.gauges).own.redis_cluster_port = extras.redis_cluster_port;
-        let mut node = Self {
-            shared: Arc::new(shared),
-            threads: Vec::new(),
-            announced: None,
-            http: addresses.http,
-            _directory: directory,
-        };
-        node.start_wal(wal)?;
-        node.start_shards(recovered, extras, restored.is_some())?;
-        node.start_index(extras)?;
-        node.start_control(cluster, addresses.sockets, may_be_stray)?;
-        if let Some(http) = &node.http {
-            http.attach(Arc::clone(&node.shared));
-        }
-        super::memory::release_to_os();
-        Ok(node)
-    }
-
-    /// The URL of the console, if the node serves HTTP.
-    fn http_url(&self) -> Option<String> {
-        let scheme = if self.shared.security.tls.is_some() { "https" } else { "http" };
-        Some(format!("{scheme}://{}/", self.http.as_ref()?.addr))
-    }
-
-    /// Whether the node is the primary of a primary-secondary cluster.
-    fn is_primary(&self) -> bool {
-        self.shared.stats.gauges.replication().is_some_and(|it| it.primary == Some(self.id()))
-    }
-
-    /// Why the node cannot serve quorum requests now, leaving aside replicas that are rebuilding.
-    fn obstacle(&self) -> Option<String> {
-        Readiness::of(&self.view(), &self.shared.stats.gauges, None).obstacle
-    }
-
-    /// Replaces the accepted client tokens, if the node requires any. Connections whose token is
-    /// gone must authenticate again.
-    fn replace_tokens(&self, tokens: Tokens) {
-        self.shared.replace_tokens(tokens);
-    }
-
-    /// Replaces the cluster secrets, if the node has any. Peers that have one of them stay linked.
-    fn replace_secrets(&self, secrets: Vec<Secret>) {
-        self.shared.replace_secrets(secrets);
-    }
-
-    /// Applies `memory_bytes` and `sync_bytes_per_s`, or neither if one is out of range.
-    fn set_limits(&self, config: &Config) -> Result<(), StartError> {
-        self.shared.set_limits(config)
-    }
-
-    /// Reads the TLS files again, if the node has any, and reports the outcome.
-    fn reload_certificates(&self) {
-        renewal::reload(&self.shared);
-    }
-
-    /// Shows in STATUS why the last reload of one kind of file has failed, or that it has not.
-    fn report_reload(&self, kind: &'static str, failure: Option<String>) {
-        self.shared.report_reload(kind, failure);
-    }
-}
-
 impl Drop for Node {
     fn drop(&mut self) {
         self.shared.advance(Stage::Ended);
@@ -497,14 +464,10 @@ const NAME_BYTES_MAX: usize = 64;
 const CLUSTER_PORT_OFFSET: u16 = 1_000;
 
 /// Everything that a start checks before it opens a port or its data directory.
-pub fn check_settings(
-    config: &Config,
-    options: &NodeOptions,
-    extras: &Extras,
-) -> Result<(), StartError> {
+pub fn check_settings(config: &Config, options: &NodeOptions) -> Result<(), StartError> {
     check(config)?;
-    check_optional_ports(config, extras)?;
-    if extras.is_restored && config.data_dir.join("identity").try_exists().is_ok_and(|it| !it) {
+    check_optional_ports(config, options)?;
+    if options.is_restored && config.data_dir.join("identity").try_exists().is_ok_and(|it| !it) {
         let text = format!(
             "--restored needs the data directory of a node, and {} is none; nothing was changed. \
              Restore it first, or start an empty node with --replace",
@@ -512,13 +475,13 @@ pub fn check_settings(
         );
         return Err(StartError::BadConfig { text });
     }
-    check_site(config, extras).map_err(|text| StartError::BadConfig { text })?;
+    check_site(config, options).map_err(|text| StartError::BadConfig { text })?;
     let exposure = exposure(config, options);
     exposure.check(config)?;
     exposure.check_peers(!config.seeds.is_empty())?;
-    load_tls(extras, &advertised_host(config)?)?;
-    exposure.check_encryption(config, &extras.tls)?;
-    if let Some(name) = extras.http_hosts.iter().find(|name| !is_host_name(name)) {
+    load_tls(options, &advertised_host(config)?)?;
+    exposure.check_encryption(config, &options.tls)?;
+    if let Some(name) = options.http_hosts.iter().find(|name| !is_host_name(name)) {
         let text = format!("http-hosts takes host names without a scheme or port, not {name:?}");
         return Err(StartError::BadConfig { text });
     }
@@ -534,12 +497,13 @@ pub fn check_settings(
     Ok(())
 }
 
-fn check_optional_ports(config: &Config, extras: &Extras) -> Result<(), StartError> {
+fn check_optional_ports(config: &Config, options: &NodeOptions) -> Result<(), StartError> {
     let cluster_port = config.cluster_port.or(config.port.checked_add(CLUSTER_PORT_OFFSET));
-    let mut taken = vec![Some(config.port), cluster_port, extras.http_port];
-    for (name, port) in
-        [("sentinel-port", extras.sentinel_port), ("redis-cluster-port", extras.redis_cluster_port)]
-    {
+    let mut taken = vec![Some(config.port), cluster_port, options.http_port];
+    for (name, port) in [
+        ("sentinel-port", options.sentinel_port),
+        ("redis-cluster-port", options.redis_cluster_port),
+    ] {
         if port.is_some() && taken.contains(&port) {
             let text = format!("{name} must differ from the other ports of the node");
             return Err(StartError::BadConfig { text });
@@ -549,9 +513,9 @@ fn check_optional_ports(config: &Config, extras: &Extras) -> Result<(), StartErr
     Ok(())
 }
 
-fn check_site(config: &Config, extras: &Extras) -> Result<(), String> {
-    let site = extras.site.as_deref().unwrap_or(split_zone(&config.zone).0);
-    if site != SITE_DEFAULT && extras.cluster.mode == Some(Mode::PrimarySecondary) {
+fn check_site(config: &Config, options: &NodeOptions) -> Result<(), String> {
+    let site = options.site.as_deref().unwrap_or(split_zone(&config.zone).0);
+    if site != SITE_DEFAULT && options.cluster.mode == Some(Mode::PrimarySecondary) {
         return Err(String::from("sites exist only in masterless mode; omit --site or --mode"));
     }
     check_site_name(site)
@@ -631,13 +595,13 @@ fn check_clients(config: &Config) -> Result<(), StartError> {
     Err(StartError::BadConfig { text: wrong })
 }
 
-fn load_tls(extras: &Extras, host: &str) -> Result<Option<Arc<Tls>>, StartError> {
-    let tls = Tls::load(&extras.tls, host).map_err(|text| StartError::BadConfig { text })?;
+fn load_tls(options: &NodeOptions, host: &str) -> Result<Option<Arc<Tls>>, StartError> {
+    let tls = Tls::load(&options.tls, host).map_err(|text| StartError::BadConfig { text })?;
     Ok(tls.map(Arc::new))
 }
 
 fn exposure(config: &Config, options: &NodeOptions) -> Exposure {
-    Exposure::of(config, options.secret.is_some(), options.tokens.is_some())
+    Exposure::of(config, !options.secrets.is_empty(), options.tokens.is_some())
 }
 
 /// Whether `name` is a valid node name: printable and short.
@@ -674,7 +638,7 @@ struct Addresses {
 }
 
 impl Addresses {
-    fn bind(config: &Config, extras: &Extras, clock: Clock) -> Result<Self, StartError> {
+    fn bind(config: &Config, options: &NodeOptions, clock: Clock) -> Result<Self, StartError> {
         let host = advertised_host(config)?;
         let cluster_port = match (config.cluster_port, config.port) {
             (Some(port), _) => port,
@@ -684,14 +648,14 @@ impl Addresses {
         let (client_socket, clients) = bind("clients", config.host, config.port)?;
         let (peer_socket, peers) = bind("other nodes", config.host, cluster_port)?;
         let mut sockets = Sockets { clients: vec![(client_socket, clients)], peers: peer_socket };
-        for port in extras.sentinel_port.into_iter().chain(extras.redis_cluster_port) {
+        for port in options.sentinel_port.into_iter().chain(options.redis_cluster_port) {
             sockets.clients.push(bind("clients", config.host, port)?);
         }
-        let client_port = extras.advertise_port.unwrap_or(clients.port());
-        let cluster_port = extras.advertise_cluster_port.unwrap_or(peers.port());
-        let tls = load_tls(extras, &host)?;
-        let http = extras.http_port.map(|port| {
-            let hosts = [&extras.http_hosts[..], std::slice::from_ref(&host)].concat();
+        let client_port = options.advertise_port.unwrap_or(clients.port());
+        let cluster_port = options.advertise_cluster_port.unwrap_or(peers.port());
+        let tls = load_tls(options, &host)?;
+        let http = options.http_port.map(|port| {
+            let hosts = [&options.http_hosts[..], std::slice::from_ref(&host)].concat();
             let connections_max = http_connections(config);
             let settings = http::Settings { hosts, tls: tls.clone(), connections_max, clock };
             http::Server::start(bind("HTTP", config.host, port)?, config, settings)
@@ -748,8 +712,7 @@ fn check_unnamed_loss(
     if !recovered.damage.unnamed {
         return Ok(());
     }
-    log!(
-        WARN,
+    tracing::warn!(
         node = name,
         "the log has lost unknown records, so this node bootstraps no cluster and is rebuilt from \
          the other replicas. A key without an intact copy there may be stale or missing"
@@ -769,7 +732,7 @@ fn control_plane(
     clock: Clock,
 ) -> Result<Cluster, StartError> {
     for region in &recovered.damage.regions {
-        log!(WARN, node = name, "corruption in the log: {region}");
+        tracing::warn!(node = name, "corruption in the log: {region}");
     }
     if !recovered.damage.slots.is_empty() {
         let text = format!(
@@ -798,7 +761,7 @@ fn control_plane(
 
 fn share(
     config: Config,
-    options: NodeOptions,
+    options: &NodeOptions,
     name: String,
     directory: &Directory,
     addresses: &Addresses,
@@ -817,7 +780,7 @@ fn share(
         members: BTreeMap::new(),
     };
     let history = TokenHistory::open(directory, options.tokens.as_deref());
-    let exposure = exposure(&config, &options);
+    let exposure = exposure(&config, options);
     let for_http = addresses.http.as_ref().map_or(0, |_| http_connections(&config));
     let admission = Admission::new(Bounds::of(&config, shards, for_http));
     let memory = Memory::new(Budget::of(&config), shards);
@@ -833,10 +796,10 @@ fn share(
         cluster_addr: addresses.peers,
         clock,
         started_unix_ms,
-        links: options.links,
+        links: options.links.clone(),
         security: Security {
-            secrets: RwLock::new(options.secret.into_iter().collect()),
-            tokens: options.tokens.map(watch::Sender::new),
+            secrets: RwLock::new(options.secrets.clone()),
+            tokens: options.tokens.clone().map(watch::Sender::new),
             tls: addresses.tls.clone(),
             exposure,
             failures: Failures::new(history),

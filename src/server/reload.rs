@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 
-use peerage_core::api::{Tokens, TokensExt};
+use peerage_core::api::Tokens;
 use peerage_core::cluster::Secret;
 use peerage_core::config::Config;
 use peerage_core::hash::digest;

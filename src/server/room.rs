@@ -2,11 +2,9 @@
 
 use std::rc::Rc;
 
-use peerage_core::cluster::ClusterExt;
 use peerage_core::cluster::ring::{Footprint, Room};
 use peerage_core::limits::SWEEP_MS;
 use peerage_core::store::reserve_bytes;
-use peerage_core::wire::GaugesExt;
 use rustix::fs::{StatVfs, statvfs};
 use tokio::task::spawn_blocking;
 use tokio::time::{Duration, sleep};

@@ -4,14 +4,14 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use peerage_core::api::{Replication, Tokens};
-use peerage_core::cluster::{LayoutRingExt, Secret, View};
+use peerage_core::cluster::{Secret, View};
 use peerage_core::config::Config;
 use peerage_core::shard::message::Route;
 use peerage_core::shard::{Divergence, Message, ShardId};
 use peerage_core::store::WalStatus;
 use peerage_core::time::Now;
 use peerage_core::wire::stats::Histogram;
-use peerage_core::wire::{Facts, Gauges, GaugesExt, Overdrafts};
+use peerage_core::wire::{Facts, Gauges, Overdrafts};
 use tokio::sync::watch;
 
 use super::client::admission::Admission;
@@ -35,7 +35,6 @@ use super::threads::wal::WalQueue;
 use super::tls::Tls;
 use super::usage::OwnUsage;
 use super::{Failure, LinkControl};
-use crate::log_target::log;
 
 /// The node's lifecycle stage, which only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -181,9 +180,9 @@ impl Shared {
         let view = Arc::clone(&self.view.borrow());
         if let Some(role) = primary.and_then(|node| view.layout.as_ref()?.roles.get(&node)) {
             self.stats.elections.increment();
-            log!(INFO, node = %self.name, "{} is the primary in term {term}", role.name);
+            tracing::info!(node = %self.name, "{} is the primary in term {term}", role.name);
         } else {
-            log!(INFO, node = %self.name, "there is no primary; an election needs a majority");
+            tracing::info!(node = %self.name, "there is no primary; an election needs a majority");
         }
     }
 
@@ -239,7 +238,7 @@ impl Shared {
     /// failure is kept.
     pub(crate) fn fail(&self, failure: Failure) {
         if failure.exit_code != 0 {
-            log!(ERROR, node = %self.name, "{}", failure.text);
+            tracing::error!(node = %self.name, "{}", failure.text);
         }
         // Stop first, so that any observer of the failure finds the node already stopped.
         self.advance(Stage::Ended);

@@ -8,12 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use peerage_core::api::transaction::{Broadcast, Notice, Scope};
-use peerage_core::api::{BroadcastExt, Capability, Command, Op, Request, databases};
+use peerage_core::api::{Command, Op, Request, databases};
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::LayoutExt;
 use peerage_core::hash::BucketId;
-use peerage_core::redis::Evaluated;
-use peerage_core::wire::GaugesExt;
 use peerage_core::wire::peer::{Usage, UsageFrame, encode_usage};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Duration, Instant, sleep, timeout, timeout_at};
@@ -63,15 +60,13 @@ impl PeerUsage {
     }
 }
 
-/// The usage of every member that answers in time. Below feature level 3 only this node does.
+/// The usage of every member that answers in time.
 pub(super) async fn of_members(shared: &Shared) -> BTreeMap<NodeId, Usage> {
     let view = Arc::clone(&shared.view.borrow());
     let mut answers = vec![(view.me, shared.stats.usage.latest.subscribe())];
     shared.stats.usage.wanted.notify_one();
-    let may_ask =
-        view.layout.as_ref().is_some_and(|layout| layout.supports(Capability::UsageReports));
     for link in control_links(shared) {
-        if may_ask && link.protocol >= 3 && view.reaches(link.node) {
+        if view.layout.is_some() && view.reaches(link.node) {
             answers.push((link.node, link.usage.latest.subscribe()));
             if !link.usage.is_awaited.swap(true, Relaxed)
                 && !link.push(encode_usage(&UsageFrame::Request))
@@ -145,10 +140,10 @@ async fn count_keys(shared: &Shared) -> Option<u64> {
 /// For each bucket, the sum of the keys that this node's shards store.
 async fn stored(shared: &Shared, buckets: BTreeSet<BucketId>) -> Option<Vec<i64>> {
     let notices = buckets.into_iter().map(Notice::CountKeys).collect();
-    let command = Command::Broadcast(Broadcast::of(Scope::Node, notices));
+    let command = Command::Broadcast(Broadcast::new(Scope::Node, notices));
     let request = Box::new(Request::new(Op::Conditional(Box::new(command))));
     let (sender, receiver) = oneshot::channel();
     shared.shards.first()?.post(Mail::Local(request, sender), 0);
     let reply = receiver.await.ok()?;
-    Some(Evaluated::in_reply(&reply)?.sums())
+    matches!(*reply, peerage_core::api::Reply::Answers(_)).then(|| reply.sums())
 }

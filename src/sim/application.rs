@@ -82,9 +82,10 @@ use bytes::Bytes;
 
 pub use crate::clients::application::{Answer, Application, Draws, End, Next, Question};
 use crate::clients::application::{Driver, unmarked};
-use crate::run::{Outcome, run_with};
+pub use crate::run::Outcome;
+use crate::run::run_with;
 use crate::scenario::Scenario;
-use crate::scenario::options::Options;
+pub use crate::scenario::options::Options;
 
 /// Maximum operations per second of each application client.
 const PACE: u64 = 1_000;
@@ -130,7 +131,7 @@ impl Trial {
     /// Whether the application's check passed and Peerage's invariants held. The application's
     /// check is ignored if disk faults destroyed every copy of some write.
     pub fn passed(&self) -> bool {
-        let mut excuses = self.outcome.trace.account.excuses.iter();
+        let mut excuses = self.outcome.account.excuses.iter();
         let is_fair = !excuses.any(|(reason, ..)| reason.is_of_lost_data());
         self.outcome.violations.is_empty() && (self.verdict.is_ok() || !is_fair)
     }

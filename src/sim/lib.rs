@@ -6,11 +6,10 @@
 //! [`Outcome`]. The same scenario always produces the same run, event by event.
 //!
 //! ```
-//! # mod peerage { pub mod sim { pub use peerage_sim::*; } }
-//! use peerage::sim::{self, Options, Scenario};
+//! use peerage_sim::{Options, Scenario};
 //!
 //! let calm = Options { duration_us: 2_000_000, ..Options::calm(7) };
-//! let outcome = sim::run(Scenario::of("two calm seconds", calm), false);
+//! let outcome = peerage_sim::run(Scenario::of("two calm seconds", calm), false);
 //! assert!(outcome.violations.is_empty());
 //! assert!(outcome.acknowledged > 0);
 //! ```
@@ -23,7 +22,7 @@
 //! Times are virtual, in microseconds. Nodes are indexed from 0 (their "place") and are named n1,
 //! n2 and so on in output.
 //!
-//! This crate has no stable interface. Programs use the released items in `peerage::sim`.
+//! This crate has no stable interface. Programs use `peerage::sim::application`.
 //!
 //! # Layers
 //!
@@ -46,12 +45,11 @@
 
 #![allow(missing_docs, reason = "some items are public only for the command line")]
 
-mod aliases;
 pub mod application;
 mod checks;
 mod clients;
 mod machines;
-pub mod oracle;
+mod oracle;
 pub mod rehearsal;
 pub mod report;
 mod run;
@@ -66,9 +64,7 @@ mod trace;
 mod workloads;
 mod world;
 
-pub use machines::disk::{Damage, SECTOR_BYTES, SimDisk, WriteTarget};
-pub use machines::network::{Copy, Network};
-pub use run::account::OutcomeExt;
+pub use oracle::Violation;
 pub use run::{Outcome, run};
 pub use scenario::faults::{
     Area, BadWrite, CATALOGUE, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, Kind,
@@ -77,10 +73,10 @@ pub use scenario::faults::{
 pub use scenario::file::ParseError;
 pub use scenario::hardware::{DiskFaults, NetworkFaults};
 pub use scenario::options::Options;
-pub use scenario::ordered::{Conditional, LogOptions, Verb};
+pub use scenario::ordered::{Conditional, Verb};
 pub use scenario::{
-    Action, Answered, Context, Expectation, Forgery, ONLY_IF, Operation, OptionsDrawExt,
-    OptionsExt, OptionsLevelExt, Place, Request, Scenario, ScenarioExt, Step,
+    Action, Answered, Context, Expectation, Forgery, ONLY_IF, Operation, Place, Request, Scenario,
+    Step,
 };
 pub use shrink::{Progress, Shrunk, shrink};
 pub use trace::account::{Account, Checks, Injections};
@@ -88,11 +84,3 @@ pub use trace::excuses::{Cause, Excuses, Harm, Reason};
 pub use trace::payload::{Facts, Parcel, Told};
 pub use trace::tally::Tally;
 pub use trace::{EventId, Lane, MARK_EVENTS, Trace, TraceEvent};
-pub use world::World;
-
-// The released names of these types.
-#[doc(hidden)]
-pub use self::{
-    BadWrite as Astray, CrashKind as Dying, DirectoryOps as Names, ParseError as Complaint,
-    RotTarget as Rotting, WriteTarget as Instead,
-};

@@ -30,6 +30,8 @@ use crate::scenario::{Action, Context, Operation, Place, Request, Scenario, Step
 const TAIL_US: u64 = 1_000_000;
 /// Maximum seeds per candidate.
 const SEEDS_MAX: usize = 8;
+/// The number of Redis workloads.
+const WORKLOADS: usize = 13;
 /// Maximum seeds per candidate in the last phase.
 const SEEDS_AT_LAST: usize = 32;
 /// A scenario with this few steps is not worth a detour.
@@ -70,6 +72,25 @@ pub struct Shrunk {
     pub violation: Violation,
     /// The runs spent and the final size.
     pub progress: Progress,
+}
+
+/// The number of clients of each Redis workload that the search tries to drop.
+fn workloads(options: &mut Options) -> [&mut u8; WORKLOADS] {
+    [
+        &mut options.transactions,
+        &mut options.probers,
+        &mut options.spanning,
+        &mut options.subscribers,
+        &mut options.ring_probers,
+        &mut options.racers,
+        &mut options.mergers,
+        &mut options.cachers,
+        &mut options.consumers,
+        &mut options.converters,
+        &mut options.chain_writers,
+        &mut options.trackers,
+        &mut options.commands,
+    ]
 }
 
 /// Minimises a failing scenario; `None` if it does not fail.
@@ -163,12 +184,11 @@ impl Search<'_> {
     /// Drops the Redis workloads one by one, or else all but one of their clients. Their requests
     /// are drawn during the run, and are no steps.
     fn fewer_workloads(&mut self) {
-        for index in 0..self.best.options.workloads().len() {
+        for index in 0..WORKLOADS {
             for most in [0, 1] {
                 let mut candidate = self.best.clone();
-                let workloads = candidate.options.workloads();
-                let clients = &mut *workloads[index].2;
-                *clients = most.min(*clients);
+                let counts = workloads(&mut candidate.options);
+                *counts[index] = most.min(*counts[index]);
                 self.attempt_other(candidate);
             }
         }
@@ -332,21 +352,21 @@ impl Search<'_> {
             &|options| options.disk.open_error = 0,
             &|options| options.disk.read_error = 0,
             &|options| options.disk.read_flip = 0,
-            &|options| options.disk.names_reorder = false,
+            &|options| options.disk.reorder_directory_ops = false,
             &|options| options.disk_us = calm.disk_us,
-            &|options| options.log.extras.flooders = 0,
-            &|options| options.log.extras.costs = calm.log.extras.costs,
+            &|options| options.flooders = 0,
+            &|options| options.costs = calm.costs,
             &|options| options.shards = 1,
             &|options| options.segment_bytes = calm.segment_bytes,
             &|options| options.cache_bytes = calm.cache_bytes,
-            &|options| options.dots_named = calm.dots_named,
+            &|options| options.dot_log_entries = calm.dot_log_entries,
             &|options| options.range_keys = calm.range_keys,
             &|options| options.hint_bytes = calm.hint_bytes,
-            &|options| options.birth_trouble_us = 0,
-            &|options| options.birth_crashes = 0,
-            &|options| options.birth_crashes = options.birth_crashes.min(1),
-            &|options| options.birth_crashes = options.birth_crashes.saturating_sub(1),
-            &|options| options.core_first = false,
+            &|options| options.bootstrap_faults_us = 0,
+            &|options| options.bootstrap_crashes = 0,
+            &|options| options.bootstrap_crashes = options.bootstrap_crashes.min(1),
+            &|options| options.bootstrap_crashes = options.bootstrap_crashes.saturating_sub(1),
+            &|options| options.majority_first = false,
         ];
         for cut in cuts {
             let mut candidate = self.best.clone();
@@ -359,14 +379,14 @@ impl Search<'_> {
     /// Drops the outage, and gives the bounds their real values: all at once, then one by one.
     fn real_bounds(&mut self) {
         let mut candidate = self.best.clone();
-        candidate.options.log.extras.outage = Outage::default();
+        candidate.options.outage = Outage::default();
         self.attempt_other(candidate);
         let mut candidate = self.best.clone();
-        candidate.options.log.extras.bounds = Bounds::default();
+        candidate.options.bounds = Bounds::default();
         self.attempt_other(candidate);
-        for (bound, _) in self.best.options.log.extras.bounds.changed() {
+        for (bound, _) in self.best.options.bounds.changed() {
             let mut candidate = self.best.clone();
-            candidate.options.log.extras.bounds.set(bound, bound.real());
+            candidate.options.bounds.set(bound, bound.real());
             self.attempt(candidate);
         }
     }
@@ -401,7 +421,7 @@ impl Search<'_> {
         for nodes in 1..self.best.options.nodes {
             let mut candidate = self.best.clone();
             candidate.options.nodes = nodes;
-            candidate.options.log.extras.sites = self.best.options.sites().within(nodes);
+            candidate.options.sites = self.best.options.sites().within(nodes);
             let replicas = usize::from(candidate.options.replicas);
             candidate.options.replicas =
                 u8::try_from(replicas.min(nodes)).expect("the count has not grown");

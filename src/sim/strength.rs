@@ -9,13 +9,13 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use peerage_core::ordering::CollectMap;
-use peerage_core::planted::{AnyBug, Bug};
+use peerage_core::planted::Bug;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::run::run;
+use crate::scenario::Scenario;
 use crate::scenario::options::Options;
-use crate::scenario::{OptionsExt, Scenario};
 
 /// The invariant name reported when an assertion in the core detects a bug.
 pub const ASSERTION: &str = "an assertion of the core";
@@ -57,12 +57,8 @@ impl Measured {
 ///
 /// When this build has no planted bugs.
 pub fn try_seed(bug: Bug, seed: u64) -> Measured {
-    try_seed_with(bug.into(), seed)
-}
-
-fn try_seed_with(bug: AnyBug, seed: u64) -> Measured {
     let mut scenario = Scenario::random(seed);
-    scenario.options.plant(bug);
+    scenario.options.planted = Some(bug);
     let names = match catch_unwind(AssertUnwindSafe(|| run(scenario, false))) {
         Ok(outcome) => outcome.violations.iter().map(|broken| broken.invariant).collect(),
         // An assertion in the core caught the bug.
@@ -80,17 +76,12 @@ fn try_seed_with(bug: AnyBug, seed: u64) -> Measured {
 ///
 /// When this build has no planted bugs.
 pub fn measure(bug: Bug, seeds: Range<u64>, enough: u64) -> Measured {
-    measure_any(bug.into(), seeds, enough)
-}
-
-/// [`measure`] for a bug of either list.
-pub fn measure_any(bug: AnyBug, seeds: Range<u64>, enough: u64) -> Measured {
     let mut measured = Measured::default();
     for seed in seeds {
         if measured.found >= enough {
             break;
         }
-        measured.join(&try_seed_with(bug, seed));
+        measured.join(&try_seed(bug, seed));
     }
     measured
 }

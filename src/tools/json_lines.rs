@@ -13,12 +13,13 @@
 //! has the time of expiry instead, because a TTL would restart on import.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{BufRead, Read};
 use std::time::Duration;
 
 use peerage_client::Item;
-use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::api::collection::Kind;
 use peerage_core::api::{Expiry, TTL_WORDS, is_bucket_name};
 use peerage_core::limits;
 use serde::de::{MapAccess, Visitor};
@@ -41,6 +42,9 @@ pub(crate) const EXPIRY_FIELD: &str = "peerage_expires_at_ms";
 pub(crate) const PART_VALUE: &str = "part_value";
 /// The field or column in which `scan` says which part of a collection a `value` is.
 pub(crate) const PART_FIELD: &str = "peerage_part";
+
+/// The most names of ignored fields that are collected.
+const IGNORED_NAMES_MAX: usize = 100;
 
 /// The mapping between JSON values and stored bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +156,15 @@ impl Item for Line {
 impl Line {
     /// Parses a line; the error says why it is invalid.
     pub(crate) fn parse(line: &str, schema: Schema<'_>) -> Result<Self, String> {
+        Self::parse_noting(line, schema, &mut BTreeSet::new())
+    }
+
+    /// Also adds the names of the fields that have no effect to `ignored`.
+    pub(crate) fn parse_noting(
+        line: &str,
+        schema: Schema<'_>,
+        ignored: &mut BTreeSet<String>,
+    ) -> Result<Self, String> {
         let wrong = |why| format!("not a JSON object with key and value{why}");
         // Files that were joined keep their byte order marks.
         let line = line.trim_start_matches('\u{feff}');
@@ -204,6 +217,19 @@ impl Line {
         let part = part.or(label.as_deref().map(Part::parse)).transpose()?;
         let expiry = if schema.ttl == Column::Usual { extra(EXPIRY_FIELD)? } else { None };
         let line = Self::typed(kind, record, ttl.as_deref(), bucket.as_deref())?;
+        let used = [
+            Some(key_name),
+            Some(value_name),
+            Some("encoding"),
+            schema.ttl.name_or("ttl"),
+            schema.bucket.name_or("bucket"),
+            expiry.as_ref().and(Some(EXPIRY_FIELD)),
+            kind.map(Kind::field_for),
+            kind.and(Some(PART_FIELD)),
+            is_part.then_some("part"),
+            is_part.then_some("parts"),
+        ];
+        fields.note_unused(&used, ignored);
         Self { part, ..line }.with_expiry(expiry.as_deref())
     }
 
@@ -300,6 +326,16 @@ impl Line {
 impl<'a> Fields<'a> {
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &'a RawValue)> {
         self.0.iter().map(|(name, raw)| (&*name.0, *raw))
+    }
+
+    /// Adds the names of the other fields to `ignored`, unless they are null.
+    fn note_unused(&self, used: &[Option<&str>], ignored: &mut BTreeSet<String>) {
+        for (name, raw) in self.all() {
+            let is_used = used.iter().flatten().any(|it| it.eq_ignore_ascii_case(name));
+            if !is_used && present(Some(raw)).is_some() && ignored.len() < IGNORED_NAMES_MAX {
+                ignored.insert(name.chars().take(60).collect());
+            }
+        }
     }
 
     /// The field of this name, or else the one that differs from it only in case.

@@ -64,6 +64,8 @@ pub(crate) enum Replace {
     OwnKind,
     /// The command has no such flag.
     OwnKindOnly,
+    /// The command has the flag `--replace`, and cannot tell its own files from others.
+    EmptyOnly,
     Nothing,
 }
 
@@ -104,6 +106,12 @@ impl Draft {
     /// Whether the bytes go straight to their reader, so that none can be taken back.
     pub(crate) fn is_stream(&self) -> bool {
         self.target.is_none()
+    }
+
+    /// Whether a commit would replace a file that is not empty.
+    pub(crate) fn replaces_data(&self) -> bool {
+        let kind = self.target().and_then(|target| self.host.files.kind(target));
+        matches!(kind, Some(FileKind::Regular { bytes: 1.. }))
     }
 
     /// Also syncs the bytes, so that a full disk shows before any of several drafts is committed.
@@ -184,13 +192,14 @@ pub(crate) fn check(
     let remedy = match replace {
         Replace::Anything => return Ok(()),
         Replace::Nothing => return Err(refusal(path, "it exists already")),
-        Replace::OwnKind => "add --replace",
+        Replace::OwnKind | Replace::EmptyOnly => "add --replace",
         Replace::OwnKindOnly => "delete the file",
     };
     let mut start = Vec::new();
     let file = host.files.open(path, Access::Read);
     let why = match file.and_then(|file| file.take(START_BYTES).read_to_end(&mut start)) {
         _ if bytes == 0 => return Ok(()),
+        _ if replace == Replace::EmptyOnly => String::from("is not empty"),
         Ok(_) if (kind.matches)(&start) => return Ok(()),
         Ok(_) => format!("is not {}", kind.name),
         Err(error) => format!("cannot be read ({error})"),

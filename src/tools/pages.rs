@@ -39,8 +39,6 @@ pub(crate) struct FullPage {
     /// The records that lack the value of a large collection, by their index.
     pub(crate) large: BTreeMap<usize, Large>,
     pub(crate) next: Option<u64>,
-    /// False if the node is too old to report siblings and expiry times.
-    pub(crate) is_full: bool,
 }
 
 /// Which value of a key a scan has left out.
@@ -135,7 +133,6 @@ impl FullPage {
                 records: items.into_iter().map(stored).collect::<Result<_, _>>()?,
                 next: Some(answer.number("cursor").ok_or("missing `cursor`")?)
                     .filter(|&it| it != 0),
-                is_full: answer.claim("siblings"),
             })
         };
         read().map_err(Failure::unreadable)

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use peerage::causality::{Dot, Object, VersionVector, merge};
+use peerage_core::causality::{Dot, Object, VersionVector, merge};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use peerage::causality::{
+use peerage_core::causality::{
     Actor, Dot, Entry, Object, PartitionClock, VersionVector, decode_context, encode_context, fill,
     merge, put, strip,
 };
-use peerage::hash::{PartitionId, crc16};
-use peerage::time::Hlc;
+use peerage_core::hash::{PartitionId, crc16};
+use peerage_core::time::Hlc;
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

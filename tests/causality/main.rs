@@ -3,9 +3,9 @@
 //! A random history has writes and deletes at three replicas and a fallback node; messages that are
 //! lost, duplicated, reordered or delayed to the end; anti-entropy rounds interleaved with writes;
 //! replicas that restart or lose their disk; and requests retried at another node. `replica` wraps
-//! `peerage::causality` as a shard does, and can break one rule at a time. A check that passes with
-//! a broken rule would prove nothing, so every rule has a mutant here, with the number of histories
-//! within which it must be caught.
+//! `peerage_core::causality` as a shard does, and can break one rule at a time. A check that passes
+//! with a broken rule would prove nothing, so every rule has a mutant here, with the number of
+//! histories within which it must be caught.
 
 mod history;
 mod laws;
@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::thread;
 
 use history::{Violation, run};
-use peerage::causality::VersionVector;
+use peerage_core::causality::VersionVector;
 use replica::{Mutant, Replica, ReplicaState, Sync, Write};
 
 const THREADS: u64 = 4;

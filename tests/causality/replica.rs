@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use peerage::causality::{
+use peerage_core::causality::{
     Actor, Dot, Entry, NodeTag, Object, PartitionClock, VersionVector, fill, merge, put, strip,
 };
-use peerage::time::Hlc;
+use peerage_core::time::Hlc;
 
 /// A key.
 pub(crate) type Name = u8;

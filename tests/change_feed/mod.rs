@@ -229,7 +229,7 @@ fn a_limited_token_sees_only_its_keys() {
     let (files, mut node) = (folder(), Node::new("n1"));
     let (path, admin, limited) = (files.path().join("tokens"), "a".repeat(32), "b".repeat(32));
     let digest =
-        |token: &str| peerage::hash::digest(token.as_bytes()).map(|it| format!("{it:02x}"));
+        |token: &str| peerage_core::hash::digest(token.as_bytes()).map(|it| format!("{it:02x}"));
     let lines = [(&admin, "admin root"), (&limited, "read app bucket=default prefix=mine:")];
     let lines = lines.map(|(token, rest)| format!("{} {rest}\n", digest(token).concat()));
     std::fs::write(&path, lines.concat()).unwrap();

@@ -93,7 +93,7 @@ fn keys_and_values_of_any_bytes_pass_through_commands_and_files() {
     let all = addrs.join(",");
     let import = ["import", "-", "--addr", &all, "-o", "jsonl"];
     let summary = cli_with_input(&import, &before);
-    assert_eq!(written(&summary), b"{\"stored\":2,\"failed\":0,\"retried\":0}\n");
+    assert_eq!(written(&summary), b"{\"stored\":2,\"failed\":0,\"retried\":0,\"deleted\":0}\n");
     assert_eq!(written(&cli(&export)), before);
 
     // A bad line is reported with its number and does not stop the others.
@@ -124,11 +124,11 @@ fn a_failed_export_keeps_the_earlier_file() {
     fs::write(&file, earlier).expect("a file can be written");
     let path = file.to_str().expect("folders of tests are UTF-8");
     let nowhere = format!("127.0.0.1:{}", free_port());
-    expect_exit(1, &["export", path, "--addr", &nowhere]);
+    expect_exit(1, &["export", path, "--replace", "--addr", &nowhere]);
     let left: Vec<_> = fs::read_dir(folder.path()).expect("the folder is there").collect();
     assert_eq!((left.len(), fs::read(&file).expect("it is there")), (1, earlier.to_vec()));
     let nodes = Node::cluster(1, &[]);
     written(&cli(&["set", "k", "v", "--addr", &nodes[0].addr()]));
-    expect_exit(0, &["export", path, "--addr", &nodes[0].addr()]);
+    expect_exit(0, &["export", path, "--replace", "--addr", &nodes[0].addr()]);
     assert_eq!(fs::read(&file).expect("it is there"), b"{\"key\":\"k\",\"value\":\"v\"}\n");
 }

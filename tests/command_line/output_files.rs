@@ -42,8 +42,6 @@ fn a_command_replaces_its_own_kind_of_file_and_another_only_when_asked() {
     let node = &node();
     for (line, name, has_flag, is_private) in [
         ("backup create out", "out", true, true),
-        ("export out", "out", true, true),
-        ("export out --rdb", "out", true, true),
         ("backup follow points --once --metrics-file out", "out", false, false),
         ("set k v --session-file out", "out", false, true),
         ("sim run idle.toml --html out", "out", true, true),

@@ -115,7 +115,7 @@ fn oversized_and_endless_files_are_refused() {
 }
 
 #[test]
-fn appended_lines_count_whatever_the_file_was_saved_as() {
+fn every_line_counts_whatever_the_file_was_saved_as() {
     let folder = folder();
     let file = folder.path().join("file");
     let check = |code, flag, bytes: &[u8]| {
@@ -126,9 +126,8 @@ fn appended_lines_count_whatever_the_file_was_saved_as() {
     let big = |text: &str| text.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<_>>();
     let forms = |old: &str, new: &str| {
         [
-            [little(&format!("\u{feff}{old}\r\n")), format!("{new}\n").into()].concat(),
-            [big(&format!("\u{feff}{old}")), format!("{new}\n").into()].concat(),
-            [format!("{old}\n").into(), little(&format!("{new}\r\n"))].concat(),
+            little(&format!("\u{feff}{old}\r\n{new}\r\n")),
+            big(&format!("\u{feff}{old}\n{new}")),
             format!("# May\r{old} # in use\r{new}\n").into(),
         ]
     };
@@ -137,6 +136,8 @@ fn appended_lines_count_whatever_the_file_was_saved_as() {
         has(&shown, "zone = \"\u{4e0a}\"");
         has(&shown, "log_level = \"info\"");
     }
+    let mixed = [b"port = 1\n".into(), little("zone = 'a'\r\n")].concat();
+    has(&check(2, "--config", &mixed), "save it as UTF-8");
     has(&check(2, "--config", b"port = 1\nport = 2\n"), "keep only one");
     let [old, new, third] = ["a", "b", "c"].map(|digit| digit.repeat(64));
     for bytes in forms(&format!("{old} read #1"), &format!("{new} write app")) {

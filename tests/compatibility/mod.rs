@@ -1,5 +1,5 @@
-//! Data directories and backups that earlier releases wrote open whole, and directories stay in
-//! their format until the cluster is upgraded.
+//! Data directories and backups that earlier releases wrote open whole, and take writes afterwards
+//! without any command.
 //!
 //! `tests/fixtures/record.py` made them. The addresses in their layouts lead nowhere, so the nodes
 //! find one another through their seeds.
@@ -15,7 +15,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::harness::{self, Node, folder, skip_if_small, wait_for};
-use crate::membership::tools::{assert_verified, succeed};
+use crate::membership::tools::{assert_verified, join, settle, succeed, wait_for_status};
 
 /// The script that the recording ran.
 const SCRIPT: &[u8] = b"return redis.call('INCRBY', KEYS[1], ARGV[1])";
@@ -66,13 +66,6 @@ fn start_all(nodes: &mut [Node]) {
     nodes.iter().for_each(Node::wait_ready);
 }
 
-/// Starts the nodes of a fixture of the first release.
-pub(crate) fn start_fixture(fixture: &str, count: usize) -> Vec<Node> {
-    let mut nodes = fixture_nodes("e919b45", fixture, count);
-    start_all(&mut nodes);
-    nodes
-}
-
 /// A new single node into which a backup of a release has been restored.
 fn restore_backup(release: &str, name: &str) -> Node {
     let folder = folder();
@@ -84,12 +77,12 @@ fn restore_backup(release: &str, name: &str) -> Node {
 }
 
 /// The format that the MANIFEST of a node states.
-pub(crate) fn log_format(node: &Node) -> u8 {
+fn log_format(node: &Node) -> u8 {
     std::fs::read(node.data.join("log/MANIFEST")).unwrap()[8]
 }
 
 /// Checks everything that the recording wrote.
-pub(crate) fn assert_recorded_data(node: &Node) {
+fn assert_recorded_data(node: &Node) {
     let mut client = node.json();
     let mut ask = |request: Value| {
         wait_for("every replica to answer", || {
@@ -147,6 +140,26 @@ fn flatten(value: &harness::Value) -> Vec<String> {
     } else {
         vec![String::from_utf8_lossy(value.bytes()).into_owned()]
     }
+}
+
+/// The value that all replicas of a key show together; null if there is none.
+fn value(node: &Node, bucket: &str, key: &str) -> Value {
+    let get = json!({"cmd": "GET", "bucket": bucket, "key": key, "level": "all"});
+    let is_answer = |reply: &Value| reply["ok"] == true || reply["code"] == "not_found";
+    wait_for(&get.to_string(), || Some(node.json().call(&get)).filter(is_answer))["value"].take()
+}
+
+/// Replaces a recorded value through each node, and also writes through a log.
+fn assert_takes_writes(nodes: &[Node]) {
+    for (count, node) in (1..).zip(nodes) {
+        let set = json!({"cmd": "SET", "bucket": "carts", "key": "cart", "value": node.name});
+        call(node, &set);
+        assert_eq!(value(&nodes[0], "carts", "cart"), node.name);
+        words(node, &format!("SADD writers {}", node.name));
+        assert_eq!(words(&nodes[0], "SCARD writers"), [format!("{count}")]);
+        assert_eq!(log_format(node), 5);
+    }
+    assert_verified(&nodes[0]);
 }
 
 /// Checks what the recordings wrote from the second release on.
@@ -222,7 +235,7 @@ fn assert_feed_resumes(release: &str, node: &Node) {
 }
 
 #[test]
-fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
+fn directories_of_the_second_release_open_whole_and_take_writes() {
     if skip_if_small() {
         return;
     }
@@ -233,50 +246,68 @@ fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
         assert_eq!(in_database_1(&nodes[1], None, &[&[b"INCRBY", b"last", b"0"]]).int(), 5);
         nodes[0].start();
         nodes[0].wait_ready();
-        for (level, format) in [(2, 3), (6, 5)] {
-            for node in &nodes {
-                wait_for("the level", || (node.status()["feature_level"] == level).then_some(()));
-                assert_recorded_data(node);
-                assert_first_results(node);
-                assert_level_2_data(node);
-                wait_for("the format", || (log_format(node) == format).then_some(()));
-            }
-            assert_verified(&nodes[0]);
-            let list =
-                json!({"cmd": "SET", "key": "new list", "collection": "list", "value": ["a"]});
-            wait_for("a list to be stored only after the upgrade", || {
-                let reply = nodes[0].json().call(&list);
-                let is_refused = reply.to_string().contains("needs feature level 3");
-                (if level >= 3 { reply["ok"] == true } else { is_refused }).then_some(())
-            });
-            succeed(&nodes[0], "cluster upgrade --yes");
+        for node in &nodes {
+            assert_recorded_data(node);
+            assert_first_results(node);
+            assert_level_2_data(node);
         }
+        assert_takes_writes(&nodes);
+        assert_eq!(words(&nodes[0], "RPUSH list a"), ["1"], "that release had no lists");
     }
 }
 
 #[test]
 fn a_backup_of_the_second_release_restores_whole() {
-    let node = &restore_backup("ba1197c", "backup");
-    assert_recorded_data(node);
-    assert_level_2_data(node);
+    let node = restore_backup("ba1197c", "backup");
+    assert_recorded_data(&node);
+    assert_level_2_data(&node);
+    assert_takes_writes(&[node]);
 }
 
 #[test]
-fn directories_of_the_first_release_open_whole_and_keep_their_format() {
+fn directories_of_the_first_release_open_whole_and_take_writes() {
     for (fixture, count) in [("single", 1), ("cluster", 3)] {
-        let mut nodes = start_fixture(fixture, count);
+        let mut nodes = fixture_nodes("e919b45", fixture, count);
+        start_all(&mut nodes);
         for node in &nodes {
             assert_recorded_data(node);
-            // The second layout names the hash that the first release computed of the first.
-            assert_eq!(node.status()["epoch"], 2);
+            // The upgrade follows the two layouts that the first release stored and hashed.
+            assert_eq!(node.status()["epoch"], 3);
         }
-        let reply = nodes[0].json().call(&json!({"cmd": "BUCKET_CREATE", "bucket": "more"}));
-        assert_eq!(reply["epoch"], 3, "{reply}");
-        for node in &mut nodes {
-            assert!(node.stop().success());
-            assert_eq!(log_format(node), 2);
-        }
+        assert_takes_writes(&nodes);
     }
+}
+
+#[test]
+fn a_majority_upgrades_without_the_other_member_and_its_ring_can_then_change() {
+    let mut nodes = fixture_nodes("e919b45", "cluster", 3);
+    start_all(&mut nodes[1..]);
+    let fourth = join("n4", &nodes[2], &[]);
+    fourth.wait_ready();
+    nodes[0].start();
+    settle(&fourth, 4);
+    nodes.push(fourth);
+    nodes.iter().for_each(assert_recorded_data);
+    assert_takes_writes(&nodes);
+}
+
+#[test]
+fn a_minority_serves_nothing_and_keeps_its_data_until_a_forced_removal_upgrades_it() {
+    let mut nodes = fixture_nodes("e919b45", "cluster", 3);
+    nodes.truncate(1);
+    let node = &mut nodes[0];
+    for is_last_start in [false, true] {
+        node.start();
+        let has_remedy = |it: &Value| it["detail"].to_string().contains("cluster force-remove");
+        assert_eq!(wait_for_status(node, "the remedy", has_remedy)["phase"], "upgrading");
+        let reply = node.json().call(&json!({"cmd": "GET", "key": "key1", "level": "one"}));
+        assert_eq!(reply["code"], "no_cluster", "{reply}");
+        assert!(is_last_start || node.stop().success());
+    }
+    succeed(node, "cluster force-remove n2 n3 --yes");
+    settle(node, 1);
+    assert_recorded_data(node);
+    assert_takes_writes(&nodes);
 }
 
 #[test]

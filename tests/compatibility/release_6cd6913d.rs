@@ -14,10 +14,11 @@ use super::release_7550ea5::{
 use super::release_afe88a1::{assert_all_levels, assert_bucket_data, start_sites};
 use super::{
     assert_feed_resumes, assert_first_results, assert_level_2_data, assert_policies,
-    assert_recorded_data, call, fixture_nodes, recorded_text, restore_backup, start_all, words,
+    assert_recorded_data, assert_takes_writes, call, fixture_nodes, recorded_text, restore_backup,
+    start_all, value,
 };
 use crate::harness::{Node, skip_if_small, wait_for};
-use crate::membership::tools::{assert_verified, settle, wait_for_status};
+use crate::membership::tools::{settle, wait_for_status};
 
 const RELEASE: &str = "6cd6913d";
 /// The keys that the lagging node has missed, and those of each unfinished batch.
@@ -46,7 +47,7 @@ impl Interrupted {
             wait_for("the hints to be read", || nodes.iter().any(has_hints).then_some(()));
         }
         // Without n3, every majority has a vote for the undecided layout, so it is decided first.
-        call(&nodes[1], &json!({"cmd": "BUCKET_CREATE", "bucket": "later"}));
+        call(&nodes[1], &json!({"cmd": "COUNT", "bucket": "undecided"}));
         lagging.start();
         nodes.push(lagging);
         Node::wait_connected(&nodes);
@@ -60,7 +61,7 @@ impl Interrupted {
             self.assert_missed_writes(node);
             self.assert_batches(node);
         }
-        assert_takes_writes(&nodes, self.level);
+        assert_takes_writes(&nodes);
     }
 
     fn assert_missed_writes(&self, node: &Node) {
@@ -90,27 +91,6 @@ impl Interrupted {
             wait_for("the delete", || value(node, "missed", "doomed").is_null().then_some(()));
         }
     }
-}
-
-/// The value that all replicas of a key show together; null if there is none.
-fn value(node: &Node, bucket: &str, key: &str) -> Value {
-    let get = json!({"cmd": "GET", "bucket": bucket, "key": key, "level": "all"});
-    let is_answer = |reply: &Value| reply["ok"] == true || reply["code"] == "not_found";
-    wait_for(&get.to_string(), || Some(node.json().call(&get)).filter(is_answer))["value"].take()
-}
-
-/// Replaces a recorded value through each node, and from level 2 on also writes through a log.
-fn assert_takes_writes(nodes: &[Node], level: u8) {
-    for (count, node) in (1..).zip(nodes) {
-        let set = json!({"cmd": "SET", "bucket": "carts", "key": "cart", "value": node.name});
-        call(node, &set);
-        assert_eq!(value(&nodes[0], "carts", "cart"), node.name);
-        if level > 1 {
-            words(node, &format!("SADD writers {}", node.name));
-            assert_eq!(words(&nodes[0], "SCARD writers"), [format!("{count}")]);
-        }
-    }
-    assert_verified(&nodes[0]);
 }
 
 /// Checks the recorded policies, and the buckets that were created with and without a level.
@@ -149,7 +129,7 @@ fn masterless_directories_open_whole_and_take_writes() {
         assert_first_result_of_transfer(node);
     }
     assert_feed_resumes(RELEASE, &nodes[0]);
-    assert_takes_writes(&nodes, 6);
+    assert_takes_writes(&nodes);
 }
 
 #[test]
@@ -159,7 +139,7 @@ fn directories_of_two_sites_open_whole_and_take_writes() {
         assert_sites(node);
         assert_first_results(node);
     }
-    assert_takes_writes(&nodes, 6);
+    assert_takes_writes(&nodes);
 }
 
 #[test]
@@ -186,7 +166,7 @@ fn buckets_follow_the_new_default_level_until_the_old_one_is_chosen() {
 
 #[test]
 fn secondaries_go_on_from_their_directories_and_the_primary_rejoins() {
-    assert_takes_writes(&assert_primary_rejoins(RELEASE), 6);
+    assert_takes_writes(&assert_primary_rejoins(RELEASE));
 }
 
 #[test]
@@ -201,7 +181,9 @@ fn open_intents_are_applied_only_if_their_transaction_was_committed() {
 
 #[test]
 fn backups_restore_whole() {
-    assert_masterless(&restore_backup(RELEASE, "backup"));
+    let node = restore_backup(RELEASE, "backup");
+    assert_masterless(&node);
+    assert_takes_writes(&[node]);
     assert_sites(&restore_backup(RELEASE, "sites/backup"));
 }
 
@@ -228,7 +210,7 @@ fn upgraded_directories_open_whole_and_take_writes() {
             assert_level_5_data(node);
             assert_first_result_of_transfer(node);
         }
-        assert_takes_writes(&nodes, 6);
+        assert_takes_writes(&nodes);
     }
 }
 

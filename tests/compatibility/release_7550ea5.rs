@@ -3,10 +3,10 @@
 
 use serde_json::json;
 
-use super::release_93ecfef::{assert_lasts, assert_masterless_data, elements, upgrade_under_load};
+use super::release_93ecfef::{assert_lasts, assert_masterless_data, elements, restart_under_load};
 use super::{
-    assert_feed_resumes, assert_first_results, assert_recorded_data, call, copy_files,
-    fixture_nodes, flatten, in_database_1, log_format, recorded_text, restore_backup, start_all,
+    assert_feed_resumes, assert_first_results, assert_recorded_data, assert_takes_writes, call,
+    copy_files, fixture_nodes, flatten, in_database_1, recorded_text, restore_backup, start_all,
     words,
 };
 use crate::harness::{Node, cli, folder};
@@ -105,23 +105,21 @@ pub(super) fn assert_continuous_backup_goes_on(release: &str) {
 }
 
 #[test]
-fn directories_with_functions_and_shared_values_open_whole_before_and_after_the_upgrade() {
+fn directories_with_functions_and_shared_values_open_whole_and_take_load() {
     let mut nodes = start(RELEASE, "masterless", 3);
     for node in &nodes {
         assert_restore_point(node, 2);
         assert_first_results(node);
         assert_first_result_of_transfer(node);
-        assert_eq!(node.status()["feature_level"], 5);
-        assert_eq!(log_format(node), 5);
     }
     assert_feed_resumes(RELEASE, &nodes[0]);
-    upgrade_under_load(&mut nodes);
+    restart_under_load(&mut nodes);
     assert_restore_point(&nodes[0], 2);
 }
 
 #[test]
 fn secondaries_go_on_from_their_directories_and_the_primary_rejoins() {
-    assert_primary_rejoins(RELEASE);
+    assert_takes_writes(&assert_primary_rejoins(RELEASE));
 }
 
 #[test]
@@ -136,7 +134,9 @@ fn open_intents_are_applied_only_if_their_transaction_was_committed() {
 
 #[test]
 fn a_backup_restores_whole() {
-    assert_restore_point(&restore_backup(RELEASE, "backup"), 2);
+    let node = restore_backup(RELEASE, "backup");
+    assert_restore_point(&node, 2);
+    assert_takes_writes(&[node]);
 }
 
 #[test]

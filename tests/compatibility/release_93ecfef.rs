@@ -1,18 +1,18 @@
 //! What release 93ecfef stored at feature level 4: patches of pages, open votes, convergent chunks,
-//! the standalone mode, a conversion under way, a backup, a feed cursor and a rehearsal. The
-//! directories are also upgraded under load.
+//! the standalone mode, a conversion under way, a backup, a feed cursor and a rehearsal.
 
 use std::sync::Arc;
 
 use serde_json::json;
 
 use super::{
-    assert_feed_resumes, assert_first_results, assert_level_2_data, assert_recorded_data, call,
-    fixture_nodes, flatten, in_database_1, log_format, restore_backup, start_all, words,
+    assert_feed_resumes, assert_first_results, assert_level_2_data, assert_recorded_data,
+    assert_takes_writes, call, fixture_nodes, flatten, in_database_1, restore_backup, start_all,
+    words,
 };
 use crate::harness::load::{self, Load};
 use crate::harness::{Node, cli, now, skip_if_small, wait_for};
-use crate::membership::tools::{assert_verified, succeed};
+use crate::membership::tools::assert_verified;
 
 const RELEASE: &str = "93ecfef";
 
@@ -70,9 +70,9 @@ pub(super) fn assert_masterless_data(node: &Node) {
     assert_convergent_data(node);
 }
 
-/// Upgrades a cluster while clients write, and then restarts its nodes in turn. Every acknowledged
-/// write must remain. The keys of the load are deleted at the end.
-pub(super) fn upgrade_under_load(nodes: &mut [Node]) {
+/// Restarts the nodes of an upgraded cluster in turn while clients write. Every acknowledged write
+/// must remain. The keys of the load are deleted at the end.
+pub(super) fn restart_under_load(nodes: &mut [Node]) {
     Node::wait_connected(nodes);
     let (ledger, ports) = (Arc::default(), nodes.iter().map(|it| it.port).collect::<Vec<_>>());
     let writers = Load::start(&ledger, &ports, 4, 1);
@@ -85,13 +85,10 @@ pub(super) fn upgrade_under_load(nodes: &mut [Node]) {
     };
     increment(&nodes[1]);
     let available = json!({"cmd": "BUCKET_CREATE", "bucket": "new", "level": "available"});
-    let refusal = nodes[0].json().call(&available).to_string();
-    assert!(refusal.contains("needs feature level 6"), "{refusal}");
-    succeed(&nodes[0], "cluster upgrade --yes");
+    call(&nodes[0], &available);
     for index in 0..nodes.len() {
         let node = &mut nodes[index];
         increment(node);
-        wait_for("level 6", || (node.status()["feature_level"] == 6).then_some(()));
         assert!(node.stop().success());
         node.start();
         node.wait_ready();
@@ -110,20 +107,20 @@ pub(super) fn upgrade_under_load(nodes: &mut [Node]) {
 }
 
 #[test]
-fn a_masterless_cluster_is_upgraded_under_load() {
+fn a_masterless_cluster_takes_load_and_restarts_after_its_upgrade() {
     if skip_if_small() {
         return;
     }
     let mut nodes = start("masterless");
-    upgrade_under_load(&mut nodes);
+    restart_under_load(&mut nodes);
     nodes.iter().for_each(assert_masterless_data);
     assert_feed_resumes(RELEASE, &nodes[0]);
 }
 
 #[test]
-fn a_cluster_with_a_primary_is_upgraded_under_load() {
+fn a_cluster_with_a_primary_takes_load_and_restarts_after_its_upgrade() {
     let mut nodes = start("primary-secondary");
-    upgrade_under_load(&mut nodes);
+    restart_under_load(&mut nodes);
     for node in &nodes {
         assert_eq!(words(node, "GET open"), ["only a vote"]);
         assert_recorded_data(node);
@@ -137,10 +134,8 @@ fn directories_with_patches_and_chunks_open_whole() {
     for node in &nodes {
         assert_masterless_data(node);
         assert_first_results(node);
-        assert_eq!(node.status()["feature_level"], 4);
-        assert_eq!(log_format(node), 4);
     }
-    assert_verified(&nodes[0]);
+    assert_takes_writes(&nodes);
 }
 
 #[test]
@@ -154,7 +149,7 @@ fn secondaries_recover_an_acknowledged_write_from_their_open_votes() {
         assert_recorded_data(node);
         assert_patched_collections(node);
     }
-    assert_verified(&nodes[0]);
+    assert_takes_writes(&nodes);
 }
 
 #[test]
@@ -187,7 +182,9 @@ fn a_standalone_cluster_keeps_its_mode_and_finishes_its_conversion() {
 
 #[test]
 fn a_backup_restores_whole() {
-    assert_masterless_data(&restore_backup(RELEASE, "backup"));
+    let node = restore_backup(RELEASE, "backup");
+    assert_masterless_data(&node);
+    assert_takes_writes(&[node]);
 }
 
 #[test]

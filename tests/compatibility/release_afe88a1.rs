@@ -5,11 +5,11 @@ use serde_json::json;
 
 use super::{
     assert_feed_resumes, assert_first_results, assert_level_2_data, assert_policies,
-    assert_recorded_data, call, fixture_nodes, log_format, recorded_text, restore_backup,
+    assert_recorded_data, assert_takes_writes, call, fixture_nodes, recorded_text, restore_backup,
     start_all, words,
 };
-use crate::harness::{Node, wait_for};
-use crate::membership::tools::{assert_verified, member, succeed};
+use crate::harness::Node;
+use crate::membership::tools::member;
 
 const RELEASE: &str = "afe88a1";
 /// The site of each node of the fixture `sites`.
@@ -90,19 +90,10 @@ fn directories_of_two_sites_open_whole_with_their_search_indexes() {
         assert_first_results(node);
         assert_policies(node, &recorded_text(RELEASE, "buckets.json"));
         assert_bucket_data(node);
-        let status = node.status();
-        assert_eq!(member(&status, &node.name)["site"], site);
-        assert_eq!(status["feature_level"], 3);
-        assert_eq!(log_format(node), 4);
+        assert_eq!(member(&node.status(), &node.name)["site"], site);
         assert!(!node.printed().contains("is rebuilt"), "{}", node.printed());
     }
-    assert_verified(&nodes[0]);
-    succeed(&nodes[0], "cluster upgrade --yes");
-    for node in &nodes {
-        wait_for("level 6", || (node.status()["feature_level"] == 6).then_some(()));
-        assert_all_levels(node);
-        assert_first_results(node);
-    }
+    assert_takes_writes(&nodes);
 }
 
 #[test]
@@ -116,9 +107,8 @@ fn directories_of_a_killed_primary_and_its_secondaries_open_whole() {
     for node in &nodes {
         assert_all_levels(node);
         assert_first_results(node);
-        assert_eq!(log_format(node), 4);
     }
-    assert_verified(&nodes[0]);
+    assert_takes_writes(&nodes);
 }
 
 #[test]
@@ -127,6 +117,7 @@ fn a_backup_restores_whole() {
     assert_all_levels(&node);
     assert_policies(&node, &recorded_text(RELEASE, "buckets.json"));
     assert_bucket_data(&node);
+    assert_takes_writes(&[node]);
 }
 
 #[test]

@@ -1,123 +1,99 @@
 #!/usr/bin/env bash
-# A three-node cluster of an earlier release is upgraded node by node under load, is rolled back and
-# upgraded again, moves to the newest feature level, and then grows.
+# A cluster goes from the last release to this one under load, and loses no acknowledged write.
+# Afterwards the last release refuses its directories as too new.
 #
-#     rolling_upgrade.sh [RELEASE [MODE]]
+#     [NODES=3] rolling_upgrade.sh RELEASE masterless|primary-secondary one_at_a_time|all_at_once
 #
-# Without arguments it runs e919b45, and each later release in both modes. The binary of a release
-# is $PEERAGE_OLD if a release is named. Otherwise it is built from the history, and is kept in
-# target/releases. A release of a lower feature level must be refused after the upgrade.
+# The binary of RELEASE is $PEERAGE_OLD. Without that, it is built from the history and kept in
+# target/releases. With PEERAGE_TIMED=1, a key may pause only for one restart and an election.
 set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 
-# The load is light, so the build is unoptimised and has no semantic search.
-build() { # build RELEASE: sets PEERAGE_OLD
-    PEERAGE_OLD=$root/target/releases/$1/peerage
-    [ ! -x "$PEERAGE_OLD" ] || return 0
-    git -C "$root" cat-file -e "$1^{commit}" ||
-        fail "this clone lacks the commit $1; fetch it, or name its binary in PEERAGE_OLD"
-    mkdir "$work/$1"
-    git -C "$root" archive "$1" | tar -x -C "$work/$1"
-    (cd "$work/$1" && cargo build --locked --quiet --no-default-features --target-dir target)
-    install -D "$work/$1/target/debug/peerage" "$PEERAGE_OLD"
-    rm -r "${work:?}/$1"
+[ $# = 3 ] || fail "usage: rolling_upgrade.sh RELEASE MODE UPGRADE"
+release=$1 mode=$2 upgrade=$3 count=${NODES:-3} election_ms=1500
+old=${PEERAGE_OLD:-$root/target/releases/$release/peerage}
+if [ -z "${PEERAGE_OLD:-}" ] && [ ! -x "$old" ]; then
+    git -C "$root" cat-file -e "$release^{commit}" ||
+        fail "this clone lacks the commit $release; fetch it, or name its binary in PEERAGE_OLD"
+    mkdir "$work/old"
+    git -C "$root" archive "$release" | tar -x -C "$work/old"
+    # The load is light, so the build is unoptimised and has no semantic search.
+    (cd "$work/old" && cargo build --locked --quiet --no-default-features --target-dir target)
+    install -D "$work/old/target/debug/peerage" "$old"
+    rm -r "${work:?}/old"
+fi
+
+now_ms() { date +%s%3N; }
+ask_node() { "$PEERAGE" "${@:2}" --addr "127.0.0.1:${ports[$1]}" -o table; } # INDEX COMMAND...
+says() { [[ $("${@:2}" 2>&1 | tee /dev/stderr) =~ $1 ]]; }                    # PATTERN COMMAND...
+settle() { ask_node 0 cluster wait --nodes "$count" --timeout "$patience"; }
+
+switch() { # switch INDEX...: restarts these nodes together as new ones, and raises restart_ms
+    local index began
+    began=$(now_ms)
+    for index in "$@"; do kill "${pids[n$((index + 1))]}"; done
+    for index in "$@"; do wait "${pids[n$((index + 1))]}" || fail "no clean stop"; done
+    for index in "$@"; do restart_node "$index"; done
+    for index in "$@"; do eventually replies "${ports[index]}" '"ok":true' '{"cmd":"INFO"}'; done
+    restart_ms=$(($(now_ms) - began > restart_ms ? $(now_ms) - began : restart_ms))
 }
 
-if [ $# = 0 ]; then
-    PEERAGE_OLD='' bash "$0" e919b45
-    for release in ba1197c afe88a1 93ecfef 7550ea5 6cd6913d; do
-        PEERAGE_OLD='' bash "$0" "$release" masterless
-        PEERAGE_OLD='' bash "$0" "$release" primary-secondary
+measured() { # measured UPGRADE: runs it, and reports for how long a key could not be written
+    python3 "$here/pause_probe.py" "${ports[@]}" >"$work/pause" &
+    pids[probe]=$! restart_ms=0
+    sleep 1
+    "$1"
+    settle
+    kill "${pids[probe]}" && wait "${pids[probe]}"
+    unset "pids[probe]"
+    echo "$1: the longest pause took $(<"$work/pause") ms, and the longest restart $restart_ms ms"
+    ! is_timed || (($(<"$work/pause") <= restart_ms + election_ms)) || fail "the pause is too long"
+    steadily "$PEERAGE" verify --addr "127.0.0.1:${ports[0]}" -o table
+}
+
+one_at_a_time() {
+    local index remedy='restart every node that speaks protocol 6 with the newer release'
+    switch 0
+    eventually says "n2 +protocol 6 .*peer protocol 6, and this node 7; $remedy" ask_node 0 status
+    for index in 0 1; do
+        says "cannot settle: .*$remedy" ask_node "$index" cluster wait --timeout 60 ||
+            fail "cluster wait must name the remedy"
     done
-    exit
-fi
-release=$1 mode=${2:-masterless} new_level=6
-case $release in
-e919b45) old_level=1 ;;
-ba1197c) old_level=2 ;;
-afe88a1) old_level=3 ;;
-93ecfef) old_level=4 ;;
-7550ea5) old_level=5 ;;
-6cd6913d) old_level=6 ;;
-*) fail "no release $release; there are e919b45, ba1197c, afe88a1, 93ecfef, 7550ea5 and 6cd6913d" ;;
-esac
-[ -n "${PEERAGE_OLD:-}" ] || build "$release"
-mapfile -t extra < <(free_ports 4)
-loads=(ring_load)
-[ "$old_level" = 1 ] || loads+=(log_load)
+    local warning="WARN.*:${cluster_ports[1]} speaks peer protocol 6.*$remedy"
+    [ "$(grep -c "$warning" "$work/n1.log")" = 1 ] || fail "n1 must warn of n2 once"
+    grep -q "WARN.*speaks peer protocol 7.*$remedy" "$work/n2.log" || fail "n2 must be told why"
+    for ((index = 1; index < count; index++)); do
+        switch "$index"
+        # Long enough to show a pause that would last until the next restart.
+        sleep 4
+    done
+}
+
+all_at_once() { switch "${!ports[@]}"; }
+
 flags=(--partitions 64)
 [ "$mode" = masterless ] || flags=(--mode "$mode")
-
-PEERAGE=$PEERAGE_OLD start_ring 3 "${flags[@]}"
-addr=(--addr "127.0.0.1:${ports[0]}" -o table)
-for load in "${loads[@]}"; do
-    python3 "$here/$load.py" "${ports[@]}" "${extra[0]}" &
+PEERAGE=$old start_ring "$count" "${flags[@]}"
+settle
+for load in ring_load log_load; do
+    python3 "$here/$load.py" "${ports[@]}" &
     pids[$load]=$!
 done
 
-switch() { # switch BINARY INDEX...: restarts these nodes, one at a time
-    local binary=$1 index node
-    shift
-    for index in "$@"; do
-        node=n$((index + 1))
-        kill "${pids[$node]}"
-        wait "${pids[$node]}" || fail "$node did not stop cleanly"
-        PEERAGE=$binary restart_node "$index"
-        wait_ready "${ports[index]}"
-        sleep 2
-    done
-}
-refused() { # refused TEXT COMMAND...: the command must fail and say TEXT
-    local text=$1
-    shift
-    if "$@" >"$work/said" 2>&1 || ! grep -q -- "$text" "$work/said"; then
-        fail "$* must be refused with '$text': $(cat "$work/said")"
-    fi
-}
-verify() { steadily "$PEERAGE" verify "$@" "${addr[@]}"; }
+measured "$upgrade"
 
-sleep 2
-switch "$PEERAGE" 0
-echo "n1 is new"
-if ((old_level < new_level)); then
-    refused "earlier release" "$PEERAGE" cluster upgrade --yes "${addr[@]}"
-fi
-"$PEERAGE" bucket create mixed "${addr[@]}"
-verify
-switch "$PEERAGE" 1 2
-if [ "$old_level" = 1 ]; then
-    refused "cluster upgrade" "$PEERAGE" cluster remove n3 --yes "${addr[@]}"
-fi
-"$PEERAGE" bucket create new "${addr[@]}"
-echo "all are new; rolling back"
-switch "$PEERAGE_OLD" 2 0 1
-verify --clocks
-echo "all are old; upgrading"
-switch "$PEERAGE" 0 1 2
-"$PEERAGE" cluster upgrade --yes "${addr[@]}"
-ask "${ports[0]}" '{"cmd":"STATUS"}' | grep -q "\"feature_level\":$new_level" ||
-    fail "the level is not $new_level"
-verify
-
-seed=(--seed "127.0.0.1:${cluster_ports[0]}")
-start n4 "${extra[0]}" "${extra[1]}" "${seed[@]}"
-"$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
-if ((old_level < new_level)); then
-    PEERAGE=$PEERAGE_OLD start old "${extra[2]}" "${extra[3]}" "${seed[@]}"
-    eventually grep upgrade_needed "$work/old.log"
-    kill_node n2
-    reason="has format 5"
-    ((old_level < 5)) || reason="this version cannot read"
-    refused "$reason" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
-    restart_node 1
-    "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
-fi
-
-for load in "${loads[@]}"; do
+for load in ring_load log_load; do
     kill "${pids[$load]}" || true
     wait "${pids[$load]}" || fail "$load.py found a wrong value"
     unset "pids[$load]"
 done
-verify --keys
-"$PEERAGE" status "${addr[@]}"
-verdict PASS "$release, $mode: upgraded, rolled back, upgraded and grown to four nodes under load"
+steadily "$PEERAGE" verify --keys --addr "127.0.0.1:${ports[0]}" -o table
+ask_node 0 status --check --fail-on-warning
+
+kill "${pids[n1]}" && wait "${pids[n1]}"
+PEERAGE=$old restart_node 0
+eventually grep -q "this version cannot read" "$work/n1.log"
+! wait "${pids[n1]}" || fail "the last release must refuse the directory"
+restart_node 0
+eventually ask_node 0 cluster wait --nodes "$count" --timeout 30
+verdict PASS "$release, $mode, $upgrade: $count nodes upgraded under load"

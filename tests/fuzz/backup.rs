@@ -31,7 +31,7 @@ const KINDS: [Kind; 7] = [
     Kind::Header,
     Kind::Bucket,
     Kind::Keys,
-    Kind::Level3Keys,
+    Kind::OrderedKeys,
     Kind::Part,
     Kind::Continuous,
     Kind::Omission,
@@ -59,7 +59,7 @@ fn seeds_of_file(file: &[u8]) -> Vec<Vec<u8>> {
                     piece(kind, &payload);
                 continue;
             }
-            Kind::Keys | Kind::Level3Keys => {
+            Kind::Keys | Kind::OrderedKeys => {
                 keys::decode(&payload).unwrap().chunks(1).map(keys::encode).collect()
             }
             Kind::Part | Kind::Continuous | Kind::Omission => vec![payload],

@@ -5,10 +5,9 @@ use std::hint::black_box;
 
 use bytes::BytesMut;
 use peerage_core::causality::NodeId;
-use peerage_core::shard::Message;
-use peerage_core::wire::peer::{self, Bundler, Frame, FrameError};
+use peerage_core::wire::peer::{self, Bundler, FrameError};
 
-use crate::{Target, inputs};
+use crate::Target;
 
 pub(crate) const TARGET: Target = Target { seeds, run };
 
@@ -16,8 +15,7 @@ pub(crate) const TARGET: Target = Target { seeds, run };
 const PREFIX_BYTES: usize = 8;
 
 fn seeds() -> Vec<Vec<u8>> {
-    let files = [inputs::fixtures("frames.txt"), inputs::fixtures("bundles.txt")].concat();
-    let lines = files.iter().flat_map(|file| str::from_utf8(file).unwrap().lines());
+    let lines = include_str!("../../src/core/wire/peer/tests/golden.txt").lines();
     let mut seeds = Vec::new();
     for (_, hex) in lines.filter_map(|line| line.split_once(' ')) {
         let byte = |at: usize| u8::from_str_radix(&hex[2 * at..][..2], 16).unwrap();
@@ -47,15 +45,12 @@ fn decode(buffer: &mut BytesMut) -> Result<(), FrameError> {
     black_box(peer::take_published(buffer)?);
     black_box(peer::take_usage(buffer)?);
     if let Some(messages) = peer::take_bundle(buffer)? {
-        let mut bundler = Bundler::new(Some(u32::MAX));
+        let mut bundler = Bundler::new();
         messages.for_each(|message| bundler.add(NodeId([1; 16]), message));
         bundler.finish(|_, frame| drop(frame.unwrap()));
     }
     if let Some(frame) = peer::decode(buffer)? {
         peer::encode(&frame, &mut BytesMut::new()).unwrap();
-        if let Frame::Shard(released) = frame {
-            black_box(Message::from(released));
-        }
     }
     Ok(())
 }

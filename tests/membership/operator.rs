@@ -4,10 +4,9 @@ use serde_json::{Value, json};
 
 use super::seeds::wait_for_detail;
 use super::tools::{
-    SMALL, assert_filled, assert_verified, fill, join, member, refuse, run, settle, succeed,
-    wait_for_status, wait_until_missed,
+    SMALL, assert_filled, fill, join, member, refuse, run, settle, succeed, wait_for_status,
+    wait_until_missed,
 };
-use crate::compatibility::{assert_recorded_data, log_format, start_fixture};
 use crate::harness::{Node, cli, cli_with_input, printed, skip_if_small};
 
 #[test]
@@ -107,30 +106,6 @@ fn wait_fails_while_any_member_is_down_and_a_minority_confirms_nothing() {
     assert_eq!(nodes[0].json().call(&create)["code"], "outcome_unknown");
     nodes[1..].iter_mut().for_each(Node::start);
     assert_eq!(settle(&nodes[0], 3)["copies"], 3);
-}
-
-#[test]
-fn a_cluster_of_the_first_release_changes_only_after_its_upgrade() {
-    let mut nodes = start_fixture("cluster", 3);
-    let fourth = join("n4", &nodes[0], &[]);
-    fourth.wait_ready();
-    wait_for_status(&nodes[0], "n4", |status| member(status, "n4")["reachable"] == true);
-    refuse(&nodes[0], "cluster add n4 --yes", "peerage cluster upgrade");
-    refuse(&nodes[0], "cluster remove n2 --yes", "peerage cluster upgrade");
-    nodes[1].kill();
-    wait_until_missed(&nodes[0], "n2");
-    refuse(&nodes[0], "cluster upgrade --yes", "cluster upgrade --without n2");
-    assert!(nodes.iter().chain([&fourth]).all(|node| log_format(node) == 2));
-
-    let plan = succeed(&nodes[0], "cluster upgrade --without n2 --yes");
-    assert!(plan.contains("peerage cluster add n4"), "{plan}");
-    nodes[1].start();
-    assert_eq!(settle(&nodes[0], 3)["feature_level"], 6);
-    succeed(&nodes[0], "cluster add n4 --yes");
-    settle(&nodes[0], 4);
-    assert!(nodes.iter().chain([&fourth]).all(|node| log_format(node) == 5));
-    assert_recorded_data(&fourth);
-    assert_verified(&fourth);
 }
 
 #[test]

@@ -4,7 +4,8 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use bytes::BytesMut;
-use peerage::wire::peer::{self, Frame, Refusal};
+use peerage_core::cluster::Refusal;
+use peerage_core::wire::peer::{self, Frame};
 use serde_json::json;
 
 use crate::harness::{Node, Value, cli, free_port, printed, wait_for};

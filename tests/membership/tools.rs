@@ -38,7 +38,7 @@ pub(crate) fn succeed(node: &Node, line: &str) -> String {
 pub(crate) fn refuse(node: &Node, line: &str, expected: &str) {
     let ring = || {
         let status = node.status();
-        let fields = ["/feature_level", "/replicas", "/owners", "/queued", "/change/what"];
+        let fields = ["/replicas", "/owners", "/queued", "/change/what"];
         (fields.map(|it| status.pointer(it).cloned()), status["members"].as_array().map(Vec::len))
     };
     let before = ring();

@@ -74,9 +74,38 @@ fn verify_finds_the_keys_that_the_source_lacks_and_only_delete_extra_removes_the
     has(&printed, "differs: other in db3: the source lacks it");
     expect_exit(0, &import(&node, &url, &["--verify", "--keep-extra"]));
     assert_eq!(node.resp().say("DBSIZE").int(), 2);
-    expect_exit(0, &import(&node, &url, &["--verify", "--delete-extra", "--database", "0"]));
+    let flags = ["--verify", "--delete-extra", "--database", "0"];
+    let printed = expect_exit(0, &import(&node, &url, &flags));
+    has(&printed, "import: 1 key,");
+    has(&printed, "default: deleted 1 key that the source lacks");
     assert_eq!(node.resp().say("DBSIZE").int(), 1);
     has(&expect_exit(1, &import(&node, &url, &["--verify"])), ": 1 difference");
+}
+
+#[test]
+fn an_empty_source_does_not_empty_the_cluster() {
+    let Some(source) = RedisServer::start_with(&super::follow::AT_ONCE) else { return };
+    let (node, url) = (Node::cluster(1, &[]).remove(0), url(&source));
+    expect_exit(0, &import(&node, &url, &["--delete-extra"]));
+    send(&mut node.resp(), ["SET own 1"]);
+    for flags in [&["--delete-extra"][..], &["--delete-extra", "--follow"]] {
+        has(&expect_exit(1, &import(&node, &url, flags)), "FLUSHALL");
+        assert_eq!(node.resp().say("DBSIZE").int(), 1);
+    }
+}
+
+#[test]
+fn a_ttl_is_extended_but_never_shortened_unless_replace_is_given() {
+    let node = Node::cluster(1, &[]).remove(0);
+    let expiry_after = |ttl: u32, code| {
+        let line = format!(r#"{{"key":"k","value":"v","ttl":{ttl}}}"#);
+        expect_exit(code, &import_lines(&node, &[&line], &[]));
+        node.resp().say("PEXPIRETIME k").int()
+    };
+    let first = expiry_after(9_000, 0);
+    assert!(expiry_after(8_995, 0) >= first);
+    assert!(expiry_after(100, 1) >= first);
+    assert!(expiry_after(20_000, 0) > first);
 }
 
 #[test]

@@ -44,7 +44,9 @@ fn files_of_every_kind_are_stored_with_their_ttls_in_their_buckets() {
         &expect_exit(0, &import(&node, b"Staff\r\nName;ID\r\n\xe9;table\r\n", &flags)),
         "skipped 1 line",
     );
-    for key in ["wide", "1", "2", "table"] {
+    let unmarked = "key,value\nunmarked,\u{e9}".encode_utf16().flat_map(u16::to_le_bytes);
+    expect_exit(0, &import(&node, unmarked.collect::<Vec<_>>(), &["--encoding", "utf-16le"]));
+    for key in ["wide", "unmarked", "1", "2", "table"] {
         assert_eq!(get(&node, "default", key)["value"], "\u{e9}", "{key}");
     }
     let lines = "\u{feff}{\"key\":\"a\",\"value\":1,\"ttl\":\"3600\",\"bucket\":\"carts\"}\n\
@@ -113,7 +115,7 @@ fn a_record_whose_time_of_expiry_has_passed_is_skipped() {
 }
 
 #[test]
-fn an_export_is_private_replaces_only_its_own_kind_and_fails_without_a_reader() {
+fn an_export_is_private_replaces_a_file_only_if_asked_and_fails_without_a_reader() {
     let (node, folder) = (Node::cluster(1, &[]).remove(0), folder());
     node.resp().say("SET k v");
     for (name, flag, other) in [
@@ -128,7 +130,7 @@ fn an_export_is_private_replaces_only_its_own_kind_and_fails_without_a_reader() 
         has(&expect_exit(2, &export(&[])), "--replace");
         assert_eq!(fs::read(&file).unwrap(), other);
         expect_exit(0, &export(&["--replace"]));
-        expect_exit(0, &export(&[]));
+        has(&expect_exit(2, &export(&[])), "is not empty, so it was not changed");
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     }
     for words in [&["export"][..], &["export", "--rdb"], &["scan"]] {
@@ -136,6 +138,54 @@ fn an_export_is_private_replaces_only_its_own_kind_and_fails_without_a_reader() 
         let mut command = Command::new(binary());
         command.args(words).args(["--addr", &node.addr()]).stdout(closed);
         expect_exit(141, &command.output().unwrap());
+    }
+}
+
+#[test]
+fn an_incomplete_export_leaves_an_earlier_file_as_it_is() {
+    let (node, folder) = (Node::cluster(1, &[]).remove(0), folder());
+    let file = folder.path().join("out");
+    expect_exit(0, &run(&node, &["bucket", "create", "carts"]));
+    for bucket in ["default", "carts"] {
+        expect_exit(0, &run(&node, &["set", "k", "text", "--bucket", bucket]));
+    }
+    fs::write(&file, "earlier").unwrap();
+    for flags in [&["--json-values", "--bucket", "default"][..], &["--rdb"], &[]] {
+        let words = [&["export", file.to_str().unwrap(), "--replace"], flags].concat();
+        has(&expect_exit(1, &run(&node, &words)), "out was not replaced");
+        assert_eq!(fs::read(&file).unwrap(), b"earlier");
+    }
+}
+
+#[test]
+fn whole_records_keep_their_time_of_expiry_and_ignored_fields_are_listed() {
+    let node = Node::cluster(1, &[]).remove(0);
+    let at_ms = 32_503_680_000_123_i64;
+    for (key, text) in [
+        ("a", format!("key,value,peerage_expires_at_ms\na,v,{at_ms}\n")),
+        ("b", format!(r#"{{"key":"b","value":"v","peerage_expires_at_ms":{at_ms}}}"#)),
+    ] {
+        expect_exit(0, &import(&node, text, &["--records", "hash"]));
+        assert_eq!(node.resp().say(&format!("PEXPIRETIME {key}")).int(), at_ms);
+    }
+    let known = r#"{"key":"c","value":["v"],"type":"set","TTL":60,"bucket":"db1"}"#;
+    let unknown = r#"{"key":"d","value":"v","tll":60,"type":"user"}"#;
+    for text in [format!("{known}\n{unknown}\n"), format!("[{known},{unknown}]")] {
+        has(&expect_exit(0, &import(&node, text, &[])), "ignored the fields tll, type;");
+    }
+    let table = import(&node, "key,name,tll\ne,v,60\n", &["--value-column", "name"]);
+    has(&expect_exit(0, &table), "ignored the columns tll;");
+}
+
+#[test]
+fn an_error_repeats_neither_an_unknown_file_nor_the_url_of_a_server() {
+    let node = Node::cluster(1, &[]).remove(0);
+    for (output, code, hint) in [
+        (import(&node, "\nhunter2\n", &[]), 1, "line 2 is the widest"),
+        (run(&node, &["import", "redis://ada:hunter2@127.0.0.1:0"]), 2, "--from"),
+    ] {
+        let said = expect_exit(code, &output);
+        assert!(said.contains(hint) && !said.contains("hunter2"), "{said}");
     }
 }
 
@@ -202,7 +252,7 @@ fn columns_named_ttl_or_bucket_and_quotes_in_tsv_change_nothing_silently() {
 
     for (rows, flags, note, value) in [
         ("q\t\"a\"\n", &[][..], "removed the quotes around 1 cell", "a"),
-        ("q\t\"b\"\n", &["--quotes", "literal"], "1 keys", "\"b\""),
+        ("q\t\"b\"\n", &["--quotes", "literal"], "1 key,", "\"b\""),
         ("q\t\"c\"\nr\t\"To be\" is\n", &[], "quotes in line 3", "\"c\""),
         ("q\t\"d\nr\te\n", &[], "quotes in line 2", "\"d"),
     ] {
@@ -217,7 +267,7 @@ fn columns_named_ttl_or_bucket_and_quotes_in_tsv_change_nothing_silently() {
 }
 
 #[test]
-fn a_gzip_file_is_verified_before_anything_is_stored_and_may_be_padded() {
+fn a_gzip_file_is_verified_before_anything_is_stored() {
     let node = Node::cluster(1, &[]).remove(0);
     let mut encoder = GzEncoder::new(Vec::new(), Compression::none());
     let padding = " ".repeat(300_000);
@@ -225,14 +275,15 @@ fn a_gzip_file_is_verified_before_anything_is_stored_and_may_be_padded() {
     let whole = encoder.finish().unwrap();
     let mut damaged = whole.clone();
     damaged[whole.windows(5).position(|it| it == b"hello").unwrap()] = b'j';
-    for (bytes, cause) in [(&damaged[..], "is damaged"), (&whole[..whole.len() - 1], "truncated")] {
+    let (padded, cut) = ([&whole[..], &[0; 512]].concat(), &whole[..whole.len() - 1]);
+    for (bytes, cause) in [(cut, "truncated"), (&damaged, "is damaged"), (&padded, "gzip -dc")] {
         let piped = cli_with_input(&["import", "-", "--addr", &node.addr()], bytes);
         for output in [import(&node, bytes, &[]), piped] {
             has(&expect_exit(1, &output), cause);
         }
     }
     assert_eq!(node.resp().say("DBSIZE").int(), 0);
-    expect_exit(0, &import(&node, [whole, vec![0; 512]].concat(), &[]));
+    expect_exit(0, &import(&node, whole, &[]));
     assert_eq!(get(&node, "default", "k")["value"], "hello");
 }
 

@@ -116,7 +116,7 @@ class Exports(Case):
 
     def export(self, node, *flags, **options):
         file = self.folder / "export.rdb"
-        return file, node.cli("export", file, "--rdb", *flags, **options)
+        return file, node.cli("export", file, "--rdb", "--replace", *flags, **options)
 
     def fetch(self, node, *flags, **options):
         file = self.folder / "fetched.rdb"
@@ -239,6 +239,7 @@ class RoundTrip(Exports):
         with node.connect() as client:
             for source in [LIBRARY, crowded + "redis.register_function('f', function() end)"]:
                 client.call("FUNCTION", "LOAD", source)
+        (self.folder / "export.rdb").unlink(missing_ok=True)
         file, said = self.export(node, code=1)
         self.assertIn("left out the library crowded", said)
         self.fetch(node, code=1)

@@ -76,7 +76,7 @@ tests:
     promql_expr_test:
       - expr: count by (instance) (count by (instance, alertname) (ALERTS{alertstate="firing"}))
         eval_time: 65m
-        exp_samples: [{labels: '{instance="sick"}', value: 27}]
+        exp_samples: [{labels: '{instance="sick"}', value: 26}]
   # A replica that is full fails no request of its own, and corruption found at startup never grows.
   - interval: 1m
     input_series:

@@ -289,7 +289,7 @@ fn resident_kib(pid: u32) -> usize {
 }
 
 #[test]
-fn a_client_that_reads_then_writes_keeps_what_another_wrote_meanwhile() {
+fn a_write_without_a_context_replaces_what_another_client_wrote_since_the_read() {
     let nodes = Node::cluster(3, &[]);
     let (mut one, mut other) = (nodes[0].json(), nodes[1].resp());
     assert_eq!(one.call(&json!({"cmd": "SET", "key": "k", "value": "0"}))["ok"], true);
@@ -298,9 +298,7 @@ fn a_client_that_reads_then_writes_keeps_what_another_wrote_meanwhile() {
     assert_eq!(one.call(&json!({"cmd": "SET", "key": "k", "value": "1"}))["ok"], true);
     assert_eq!(other.say("SET k 2"), Value::Simple("OK".into()));
     let reply = nodes[2].json().call(&json!({"cmd": "GET", "key": "k", "siblings": true}));
-    let mut values: Vec<_> = reply["values"].as_array().expect("values").clone();
-    values.sort_by_key(ToString::to_string);
-    assert_eq!(values, ["1", "2"], "both writers keep their value: {reply}");
+    assert_eq!(reply["values"], json!(["2"]), "{reply}");
     let shown: Vec<JsonValue> = nodes
         .iter()
         .map(|node| node.json().call(&json!({"cmd": "GET", "key": "k"}))["value"].clone())

@@ -311,6 +311,31 @@ class Operations(Api):
             client.update("up:cart", lambda values: values[0] + ",milk")
             self.assertGreater(self.redis.ttl("up:cart"), 0)
 
+    def test_a_python_update_is_atomic_unless_siblings_were_chosen(self):
+        def update_during(client, key, concurrent):
+            pending = [concurrent]
+
+            def change(values):
+                while pending:
+                    pending.pop()()
+                return "".join(values) + "+"
+
+            self.redis.set(key, "old", ex=100)
+            client.update(key, change)
+            return sorted(client.siblings(key).values)
+
+        redis, key = self.redis, "atomic"
+        with KVClient("127.0.0.1", self.nodes[0].port, PATIENCE, patience=PATIENCE) as client:
+            self.assertEqual(update_during(client, key, lambda: redis.set(key, "new")), ["new+"])
+            self.assertEqual(update_during(client, key, lambda: redis.delete(key)), ["+"])
+            self.assertEqual(update_during(client, key, lambda: redis.expire(key, 9000)), ["old+"])
+            self.assertGreater(redis.ttl(key), 100)
+            available = client.using(level="available")
+            found = update_during(available, key, lambda: redis.set(key, "new"))
+            self.assertEqual(found, ["new", "old+"])
+            client.update(key, lambda values: ",".join(sorted(values)))
+            self.assertEqual(client.siblings(key).values, ("new,old+",))
+
     def test_a_python_update_loses_no_write_where_no_siblings_are_kept(self):
         self.call(204, "PATCH", "/v1/buckets/db8", '{"linearizable": true}')
         for node in self.nodes:

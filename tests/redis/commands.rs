@@ -457,7 +457,7 @@ fn every_supported_command_of_redis_is_drawn() {
     };
     // Debian's Redis has neither the commands of Peerage nor those of the search module.
     let is_compared = |name: &str| !name.contains('.') && !NOT_COMPARED.contains(&name);
-    let served = peerage::wire::commands::TABLE.iter().filter(|command| command.is_served());
+    let served = peerage_core::wire::commands::TABLE.iter().filter(|command| command.is_served());
     let names = served.map(|command| command.name);
     let missing: Vec<&str> = names.filter(|name| is_compared(name) && !is_drawn(name)).collect();
     assert!(missing.is_empty(), "add templates for {missing:?}");

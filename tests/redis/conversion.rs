@@ -82,7 +82,7 @@ fn a_feed_loses_no_key_and_a_retry_is_not_applied_again() {
     let nodes = cluster(1, 1);
     let mut client = nodes[0].json();
     let now_ms = nodes[0].status()["clock"]["now_ms"].as_u64().unwrap();
-    let id = peerage::api::RequestId::of_time(now_ms, 1).to_string();
+    let id = peerage_core::api::RequestId::of_time(now_ms, 1).to_string();
     let increment = json!({"cmd": "INCR", "key": "n", "request_id": id});
     assert_eq!(client.call(&increment)["ok"], true);
     let cursor = client.call(&json!({"cmd": "CHANGES"}))["cursor"].clone();

@@ -198,7 +198,7 @@ fn expired_keys_are_not_counted_while_they_await_their_purge() {
     let nodes = cluster(1, 2);
     let mut client = nodes[0].resp();
     replies(&mut client, "SET a 1 EX 999 | SET b 1 PX 50 | SET c 1 PX 50 | SET c 2");
-    let before_purge = std::time::Duration::from_millis(peerage::limits::EXPIRED_KEPT_MS / 2);
+    let before_purge = std::time::Duration::from_millis(peerage_core::limits::EXPIRED_KEPT_MS / 2);
     wait_at_most(before_purge, "the count", || (client.say("DBSIZE").int() == 2).then_some(()));
     assert!(text(&client.say("INFO keyspace")).contains("db0:keys=2,"));
     assert_eq!(replies(&mut client, "SET b 2 | DBSIZE | DEL b | DBSIZE"), "OK | 3 | 1 | 2");

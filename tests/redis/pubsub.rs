@@ -1,6 +1,6 @@
 //! Publish and subscribe across nodes and shards.
 
-use peerage::limits::{SUBSCRIBER_BYTES_MAX, SUBSCRIPTION_BYTES_MAX};
+use peerage_core::limits::{SUBSCRIBER_BYTES_MAX, SUBSCRIPTION_BYTES_MAX};
 
 use super::{cluster, command, pipeline, replies, text};
 use crate::harness::{Node, Value, wait_for};

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use peerage::limits::COMMAND_KEYS_MAX;
+use peerage_core::limits::COMMAND_KEYS_MAX;
 use serde_json::json;
 
 use super::{cluster, command, pipeline, replies, text};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::page::{Page, code, code_list};
 use crate::source::{after, between, comment_above, identifier, literals, read};
 
-const FAULT: &str = "src/core/api/fault.rs";
+const FAULT: &str = "src/core/api/fault/mod.rs";
 const RESP: &str = "src/core/wire/resp/answer.rs";
 const HTTP: &str = "src/server/http/problem.rs";
 

@@ -1,5 +1,5 @@
-//! docs/scenario-fields.md: the simulator's tables of settings and faults, and the headers of its
-//! parsers, which must name every other field that they read.
+//! docs/scenario-fields.md and docs/random-simulations.md: the simulator's tables of settings and
+//! faults, and the headers of its parsers, which must name every other field that they read.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,22 @@ fn file(name: &str) -> String {
 }
 
 #[test]
-fn the_page_is_current() {
-    let mut page = Page::new("Scenario fields");
-    page.section(&file("literals"), "Values");
-    settings(&mut page);
+fn the_page_of_random_simulations_is_current() {
+    let mut page = Page::new("Fields of random simulations");
+    settings(&mut page, |section| section == "random");
     page.section(&file("bounds"), "`[bounds]`");
     let bounds = Bound::ALL.iter().map(|it| {
         [code(it.name()), number(it.real()), number(it.least()), it.about().trim().to_owned()]
     });
     page.table(["field", "default", "minimum", "meaning"], bounds);
+    page.check("docs/random-simulations.md");
+}
+
+#[test]
+fn the_page_of_scenarios_is_current() {
+    let mut page = Page::new("Scenario fields");
+    page.section(&file("literals"), "Values");
+    settings(&mut page, |section| section != "random");
     page.section(&file("steps"), "Other settings");
     page.section(&file("cluster"), "Pinning a key");
     page.section(&file("sites"), "Sites");
@@ -53,19 +60,18 @@ fn the_page_is_current() {
 
 fn field(name: &str, shape: Shape) -> String {
     let Shape::Word(words) = shape else { return code(name) };
-    if words == peerage::marks::NAMES {
+    if words == peerage_core::marks::NAMES {
         return code(name);
     }
     format!("`{name}` (one of {})", code_list(words.iter().map(|word| format!("{word:?}"))))
 }
 
-fn settings(page: &mut Page) {
-    let levels = "src/core/cluster/layout/extension.rs";
-    let text = [&file("settings"), &file("literals"), limits::SOURCE, levels].map(read).concat();
+fn settings(page: &mut Page, is_shown: impl Fn(&str) -> bool) {
+    let text = [&file("settings"), &file("literals"), limits::SOURCE].map(read).concat();
     let table = between(&text, "const SETTINGS:", "\n];");
-    let renamed: Vec<_> = literals(definition(&text, "RENAMED")).collect();
     let defaults = defaults();
-    for section in [""].into_iter().chain(literals(definition(&text, "SECTIONS"))) {
+    let sections = [""].into_iter().chain(literals(definition(&text, "SECTIONS")));
+    for section in sections.filter(|it| is_shown(it)) {
         let start = format!("setting({section:?}, \"");
         let rows = table.match_indices(&start).map(|(offset, _)| {
             let row = &table[offset + start.len()..];
@@ -75,9 +81,7 @@ fn settings(page: &mut Page) {
             let kind = if is_amount { "Cost" } else { identifier(slot) };
             let fields = slot.split("&mut o.").skip(1).map(|it| it.trim_end_matches(", "));
             let default: Vec<_> = fields.map(|path| value(kind, &defaults[path])).collect();
-            let older = renamed.chunks(2).find(|pair| pair[1] == name);
-            let older = older.map(|pair| format!(" Older name: `{}`.", pair[0]));
-            let meaning = comment_above(table, offset) + &older.unwrap_or_default();
+            let meaning = comment_above(table, offset);
             let range = range(kind, between(row, ", ", ", |o|"), &text);
             [code(name), default.join(".."), range, meaning]
         });

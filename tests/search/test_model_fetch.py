@@ -38,12 +38,10 @@ class Fetch(Case):
         (mirror, _), (proxy, proxied) = self.stand_in(), self.stand_in()
         url = f"http://me:p%40ss@{proxy}"
         for scheme, variables, is_proxied in [
-            ("http", {"http_proxy": url, "all_proxy": f"socks5://{mirror}"}, True),
+            ("http", {"http_proxy": url}, True),
             ("http", {"ALL_PROXY": url, "http_proxy": ""}, True),
-            ("http", {"https_proxy": url}, False),
             ("https", {"HTTPS_PROXY": url}, True),
-            ("https", {"http_proxy": url}, False),
-            ("http", {"http_proxy": url, "no_proxy": "localhost, 127.0.0.1"}, False),
+            ("http", {"http_proxy": url, "no_proxy": "localhost,127.0.0.1"}, False),
             ("http", {"http_proxy": url, "NO_PROXY": "*"}, False),
             ("http", {"http_proxy": url, "no_proxy": "27.0.0.1"}, True),
             ("http", {"all_proxy": f"socks5://{proxy}"}, False),

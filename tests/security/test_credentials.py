@@ -2,9 +2,10 @@
 
 import os
 import socket
+import subprocess
 import threading
 
-from harness import PATIENCE, cli, run
+from harness import PATIENCE, PEERAGE, cli, run
 from harness.case import Case, tls_flags
 
 PASSWORD = "hunter2"
@@ -68,6 +69,30 @@ class Init(Case):
             self.assertIn('seeds = ["10.0.0.1:7379","[fd00::2]:7379","db3.example:7379"]', shown)
         for path in self.here.rglob("*"):
             self.assertTrue(path.suffix == ".crt" or not path.stat().st_mode & 0o077, path)
+
+    def test_the_client_variables_name_the_files_beside_them_from_any_directory(self):
+        def check(shell, folder):
+            script = '. "$1"; cd /; cat "$PEERAGE_TOKEN_FILE" "$PEERAGE_TLS_CA_FILE"'
+            expected = [(folder / it).read_bytes() for it in ("admin.token", "certs/ca.crt")]
+            for path in (folder / "client.env", f"./{folder.name}/client.env"):
+                words = [shell, "-euc", script, shell, path]
+                found = subprocess.check_output(words, cwd=folder.parent)
+                self.assertEqual(found, b"".join(expected))
+
+        self.here = self.here.rename(self.folder / "it's $here")
+        self.init("n1=10.0.0.1")
+        check("sh", self.here)
+        check("bash", self.here.rename(self.folder / "moved"))
+
+    def test_a_token_that_cannot_be_shown_is_not_added(self):
+        self.init("n1=10.0.0.1")
+        before = self.contents()
+        with open("/dev/full", "w") as full:
+            words = [PEERAGE, "token", "create", "z", "--tokens-file", "tokens"]
+            done = subprocess.run(
+                words, check=False, cwd=self.here, stdout=full, stderr=subprocess.PIPE
+            )
+        self.assertEqual((done.returncode, self.contents()), (1, before))
 
     def test_a_refusal_writes_nothing(self):
         def refuse(*lines):

@@ -11,6 +11,8 @@ const CELERY: &str = include_str!("../fixtures/traffic/celery.monitor");
 const HEAD: &str = "name = 'test'\ncluster.partitions = 16\n";
 const TWO_SITES: &str = "site = [{name = 'eu', nodes = ['n1', 'n2']}, \
                          {name = 'us', nodes = ['n3'], latency = '20ms'}]\n";
+/// Lets a site go on without the other.
+const LOCAL: &str = "cluster.level = 'local'\n";
 
 /// Runs `sim WORDS FILE`, which must end with `code`. Returns stdout, or for code 2 the error.
 fn sim(code: i32, words: &str, scenario: &str, traffic: Option<&str>) -> String {
@@ -94,7 +96,7 @@ step = [
         let text = sim(
             0,
             &format!("run --json {}", report.display()),
-            &format!("{TWO_SITES}{steps}"),
+            &format!("{LOCAL}{TWO_SITES}{steps}"),
             None,
         );
         assert!(text.lines().any(|it| it.contains("hits") && it.contains("refused")), "{text}");
@@ -165,7 +167,7 @@ step = [
   {rate = 5, command = 'SET b${n} v', via = 'us', database = 1},
   {at = '2s', do = 'partition', groups = [['eu'], ['us']], for = '15s'},
 ]";
-    let outages = &run(&format!("{TWO_SITES}{steps}"), None)["clients"]["outages"];
+    let outages = &run(&format!("{LOCAL}{TWO_SITES}{steps}"), None)["clients"]["outages"];
     assert_eq!(column(outages, "command"), json!(["SET"]));
     assert!(matches!(number(&outages[0]["span_us"]) / 1_000_000, 13..=17), "{outages}");
 }
@@ -191,7 +193,7 @@ step = [
   {rate = 2, command = 'SET k${n} v', via = 'us'},
   {rate = 2, command = 'INCR hits', via = 'us', expect = 'ok'},
 ]";
-    let text = sim(0, "what-if -o json", &format!("{TWO_SITES}{steps}"), None);
+    let text = sim(0, "what-if -o json", &format!("{LOCAL}{TWO_SITES}{steps}"), None);
     let cases = &serde_json::from_str::<Value>(&text).unwrap()["cases"];
     let names = "no fault,node n1 down,node n2 down,node n3 down,zone eu/a down,site eu down,\
                  site us down,cut eu | us,rolling restart";
@@ -211,12 +213,12 @@ step = [
   {at = '2s', do = 'partition', groups = [['eu'], ['us']]},
   {at = '8s', do = 'lose_site', node = 'us'},
 ]";
-    let seen = &run(&format!("{TWO_SITES}{steps}"), None)["clients"];
+    let seen = &run(&format!("{LOCAL}{TWO_SITES}{steps}"), None)["clients"];
     assert_eq!((number(&seen["keys"]), number(&seen["lost_writes"])), (4, 12));
 }
 
 #[test]
-fn a_transaction_across_partitions_needs_a_majority_and_feature_level_5() {
+fn a_transaction_across_partitions_needs_a_majority() {
     // It writes no key of its home partition, so only intents hold it when it is acknowledged.
     let steps = "duration = '12s'
 step = [{rate = 1, command = ['MULTI', 'GET a', 'INCR b', 'INCR c', 'EXEC'], via = 'eu'}]";
@@ -227,9 +229,6 @@ step = [{rate = 1, command = ['MULTI', 'GET a', 'INCR b', 'INCR c', 'EXEC'], via
     assert_eq!(items(&case("site eu down")["stops"]).count(), 1);
     assert!(number(&case("cut eu | us")["only_on"]["eu"]) >= 3, "{text}");
     assert!(items(cases).all(|it| it["lost_writes"] == 0));
-
-    let old = run(&format!("cluster.feature_level = 4\n{TWO_SITES}{steps}"), None);
-    assert_eq!(old["clients"]["total"]["error"], 12);
 }
 
 #[test]

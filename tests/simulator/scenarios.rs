@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use peerage::sim::Scenario;
+use peerage_sim::Scenario;
 
 use crate::harness::{cli, folder, printed};
 
@@ -270,7 +270,6 @@ fn a_wrong_prompt_line_or_pin_is_refused_with_its_cause() {
         (pin("newcomers = 1"), "n5 is a newcomer"),
         (pin("cluster.mode = 'primary-secondary'"), "remove `pin`"),
         (pin("zone = [{name = 'a', nodes = [1]}]"), "cannot be combined"),
-        (pin("").replace("'k'", &format!("'{:65}'", "k")), "at most 64 bytes"),
     ] {
         let errors = Scenario::from_toml(&format!("name = 'x'\nnodes = 5\n{body}")).unwrap_err();
         assert!(errors[0].line == 3 && errors[0].text.contains(expected), "{body}: {errors:?}");

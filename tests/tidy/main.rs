@@ -4,7 +4,6 @@
 //! that cannot fail is itself a test failure. The idea of a tidy test comes from the
 //! Rust compiler's repository.
 
-mod capabilities;
 mod cycles;
 mod inventory;
 mod links;
@@ -71,11 +70,6 @@ const RULES: &[Rule] = &[
         name: "bytes from outside are converted without `as`",
         check: no_casts,
         bad: ("src/core/wire/resp.rs", "fn f(a: u64) -> usize { a as usize }"),
-    },
-    Rule {
-        name: "code names the capability that it needs",
-        check: capabilities::no_level_numbers,
-        bad: ("src/core/shard/mod.rs", "fn f() -> bool { view.has_level_5() }"),
     },
     Rule {
         name: "a command writes its files through output_file",
@@ -236,9 +230,7 @@ fn every_limit_is_used() {
         .filter(|file| file.module() != "limits" && file.path.starts_with("src/"))
         .map(|file| file.shipped.as_str())
         .collect();
-    // A released constant stays even when nothing uses it any more.
-    let is_used = |name: &str| has_word(&code, name) || name == "TAIL_BYTES_MAX";
-    let unused: Vec<_> = limits.iter().filter(|name| !is_used(name)).collect();
+    let unused: Vec<_> = limits.iter().filter(|name| !has_word(&code, name)).collect();
     assert!(unused.is_empty(), "no code reaches for {unused:?}");
 }
 
@@ -275,7 +267,7 @@ fn every_coverage_point_is_used_exactly_once() {
 fn every_planted_bug_is_in_the_core_and_none_in_the_default_build() {
     let text = read("src/core/planted.rs");
     let never = "#[cfg(not(feature = \"planted-bugs\"))]\n#[inline]\n\
-                 pub(crate) const fn planted(_bug: impl Into<AnyBug> + Copy) -> bool {\n    \
+                 pub(crate) const fn planted(_bug: Bug) -> bool {\n    \
                  false\n}";
     assert!(text.contains(never), "without the feature planted() is a constant false");
     let folders = ["", "src/client/", "src/core/", "src/server/", "src/sim/"];
@@ -295,12 +287,12 @@ fn every_planted_bug_is_in_the_core_and_none_in_the_default_build() {
     let sites: Vec<&str> =
         core.iter().flat_map(|it| it.shipped.split("planted(").skip(1)).collect();
     for bug in bugs {
-        let names = ["Bug", "ExtraBug"].map(|list| format!("{list}::{bug})"));
+        let names = ["Bug", "Bug"].map(|list| format!("{list}::{bug})"));
         let is_its_site = |site: &&str| names.iter().any(|name| site.starts_with(name));
         assert!(sites.iter().any(is_its_site), "{bug} is planted nowhere");
     }
     let elsewhere = tree().into_iter().filter(|file| !file.is_pure());
-    let plants = |text: &str| text.contains("planted(Bug::") || text.contains("planted(ExtraBug::");
+    let plants = |text: &str| text.contains("planted(Bug::") || text.contains("planted(Bug::");
     let outside: Vec<_> = elsewhere.filter(|f| plants(&f.shipped)).map(|f| f.path).collect();
     assert!(outside.is_empty(), "bugs are planted in the core only, not in {outside:?}");
 }

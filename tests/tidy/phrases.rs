@@ -1,4 +1,4 @@
-//! No code outside `legacy/` looks for a phrase in a text, because a rewording would break it.
+//! No code looks for a phrase in a text, because a rewording would break it.
 
 use crate::source::{File, tree};
 
@@ -8,9 +8,13 @@ const SEARCHES: [&str; 5] =
 const ALLOWED: &[&str] = &[
     // The words of the TOML parser and of the operating system.
     "duplicate key",
+    "unknown field `",
     "efused (os error",
     // A reply whose words Redis has fixed.
     "ERR Function not found",
+    // Further phrases of a `Subcode`.
+    "unknown subcommand",
+    "nothing was changed",
     // These only choose the events that a report shows.
     "log request",
     "log reply",
@@ -31,9 +35,7 @@ fn phrases(file: &File) -> Vec<&str> {
 #[test]
 fn no_code_looks_for_a_phrase_in_an_error() {
     let mut complaints = Vec::new();
-    for file in
-        tree().iter().filter(|file| file.path.starts_with("src/") && file.module() != "legacy")
-    {
+    for file in tree().iter().filter(|file| file.path.starts_with("src/")) {
         let found = phrases(file).into_iter().filter(|phrase| !ALLOWED.contains(phrase));
         complaints.extend(found.map(|phrase| format!("{} looks for {phrase:?}", file.path)));
     }

@@ -20,7 +20,6 @@ pub(crate) const PURE: &[&str] = &[
     "time",
     "causality",
     "api",
-    "legacy",
     "cluster",
     "shard",
     "redis",
@@ -45,21 +44,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("invariants", &["hash"]),
     ("time", &["limits"]),
     ("causality", &["prefetch", "limits", "bounds", "planted", "hash", "time"]),
-    (
-        "api",
-        &[
-            "limits",
-            "bounds",
-            "planted",
-            SOMETIMES,
-            "hash",
-            "time",
-            "causality",
-            "legacy::consistency",
-            "legacy::fault",
-        ],
-    ),
-    ("legacy", &[ANY_BELOW_SHELL, "cluster", "shard"]),
+    ("api", &["limits", "bounds", "planted", SOMETIMES, "hash", "time", "causality"]),
     ("config", VALUES),
     (
         "cluster",
@@ -74,8 +59,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "causality",
             "api",
             "seq",
-            "legacy::stray",
-            "legacy::zone",
         ],
     ),
     (
@@ -92,16 +75,12 @@ const LAYERS: &[(&str, &[&str])] = &[
             "causality",
             "api",
             "seq",
-            "legacy",
             "cluster",
             "redis",
             "search",
         ],
     ),
-    (
-        "redis",
-        &["bounds", "planted", "limits", "hash", "time", "causality", "api", "legacy::transaction"],
-    ),
+    ("redis", &["bounds", "planted", "limits", "hash", "time", "causality", "api"]),
     ("search", &["limits", "bounds", "planted", SOMETIMES, "hash", "time", "causality", "api"]),
     (
         "store",
@@ -155,7 +134,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "cluster",
             "redis",
             "shard",
-            "legacy",
             "config",
         ],
     ),
@@ -217,7 +195,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "config",
         ],
     ),
-    ("lib", &[]),
+    ("lib", &["sim::application"]),
 ];
 const VALUES: &[&str] = &["limits", "hash", "time", "causality", "api"];
 const ANY_BELOW_SHELL: &str = "values";
@@ -232,7 +210,6 @@ const CRATES: &[(&str, &[&str])] = &[
         "bytes",
         &[
             "tools",
-            "legacy",
             "redis",
             "search",
             "encoding",
@@ -263,11 +240,13 @@ const CRATES: &[(&str, &[&str])] = &[
     ("comfy-table", &["cli"]),
     ("crc32c", &["api", "causality", "shard", "store", "wire"]),
     ("hdrhistogram", &["load", "cli"]),
+    ("hex", &["causality", "api", "cluster", "redis", "search", "store", "wire", "sim", "cli"]),
     ("indicatif", &["cli"]),
     ("itoa", &["redis", "wire"]),
     ("libc", &["server"]),
     ("libfuzzer-sys", &[]),
-    ("postcard", &["legacy", "api", "redis", "cluster", "shard", "store", "wire"]),
+    ("num-bigint", &["redis"]),
+    ("postcard", &["api", "redis", "cluster", "shard", "store", "wire"]),
     ("proptest", &[]),
     ("rand", &["redis", "cluster", "shard", "store", "turn", SHELLS]),
     ("ring", &["tools", "redis", "cluster", "server", "sim", "cli"]),
@@ -277,7 +256,6 @@ const CRATES: &[(&str, &[&str])] = &[
         "serde",
         &[
             "tools",
-            "legacy",
             "redis",
             "search",
             "hash",
@@ -296,7 +274,8 @@ const CRATES: &[(&str, &[&str])] = &[
     ("sha2", &["hash", "causality", "cluster", "shard", "store", "wire", SHELLS]),
     ("smallvec", &["turn", "causality", "api", "cluster", "redis", "shard", "store", "wire"]),
     ("socket2", &["server"]),
-    ("tempfile", &[]),
+    ("strsim", &["sim", "cli"]),
+    ("tempfile", &["cli"]),
     (
         "thiserror",
         &[
@@ -319,8 +298,9 @@ const CRATES: &[(&str, &[&str])] = &[
     ("axum", &["server"]),
     ("bytesize", &["config", "cli", "server"]),
     ("clap_mangen", &["cli"]),
-    ("csv", &["tools"]),
+    ("csv", &["tools", "cli"]),
     ("encoding_rs", &["tools", "cli"]),
+    ("encoding_rs_rw", &["tools"]),
     ("flate2", &["tools"]),
     ("humantime", &["tools", "client", "config", "cli", "server"]),
     ("hyper", &["server"]),
@@ -329,10 +309,12 @@ const CRATES: &[(&str, &[&str])] = &[
     ("lz4_flex", &["wire"]),
     ("mlua", &["redis"]),
     ("percent-encoding", &["tools", "api", "cli", "server"]),
+    ("procfs-core", &["server", "load", "cli"]),
     ("prometheus-client", &["server"]),
     ("rcgen", &["cli", "server"]),
     ("rmp", &["redis"]),
     ("tokio-rustls", &[SHELLS]),
+    ("url", &["tools"]),
     ("utoipa", &["server"]),
     ("x509-parser", &["cli", "server"]),
 ];
@@ -358,7 +340,7 @@ const LINE_COLUMNS_MAX: usize = 100;
 pub(crate) fn layering(file: &File) -> Vec<String> {
     let module = file.module();
     let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == module) else {
-        let known = ["", "main", "released"].contains(&module.as_str());
+        let known = ["", "main"].contains(&module.as_str());
         return if known { vec![] } else { vec![format!("{module} stands in no layer")] };
     };
     let values = if allowed.contains(&ANY_BELOW_SHELL) { VALUES } else { &[] };
@@ -403,7 +385,7 @@ pub(crate) fn crates_in_place(file: &File) -> Vec<String> {
     if module.is_empty() || module == "main" {
         return vec![];
     }
-    let shell = ["server", "sim", "client", "load", "cli", "released"].contains(&module.as_str());
+    let shell = ["server", "sim", "client", "load", "cli"].contains(&module.as_str());
     let mut complaints = Vec::new();
     for &(name, places) in CRATES {
         let ident = name.replace('-', "_");
@@ -455,9 +437,8 @@ pub(crate) fn one_build(file: &File) -> Vec<String> {
         let semantic = ["feature = \"semantic\"", "not(feature = \"semantic\""];
         let switches = ["src/server/search/mod.rs", "src/cli/search/mod.rs"];
         let node = ["feature = \"node\"", "not(feature = \"node\""];
-        let lists = ["src/core/lib.rs", "src/core/legacy/mod.rs"];
         let allowed = condition == "test"
-            || lists.contains(&file.path.as_str()) && node.contains(&condition)
+            || file.path == "src/core/lib.rs" && node.contains(&condition)
             || switches.contains(&file.path.as_str()) && semantic.contains(&condition)
             || file.path == "src/core/planted.rs" && planted.contains(&condition)
             || file.path.starts_with("src/server/") && system;

@@ -7,7 +7,7 @@ use crate::source::{File, tree};
 const FOLDER: &str = "src/sim";
 
 /// The top-level modules. Each may use only those before it.
-const LAYERS: [&str; 17] = [
+const LAYERS: [&str; 16] = [
     "text",
     "scenario",
     "trace",
@@ -24,12 +24,10 @@ const LAYERS: [&str; 17] = [
     "strength",
     "application",
     "testbed",
-    "aliases",
 ];
 
 /// The files that add entry points to a public type of a lower layer, such as `World::new`.
-const ENTRY_POINTS: [&str; 4] =
-    ["aliases.rs", "rehearsal/mod.rs", "rehearsal/what_if.rs", "run/mod.rs"];
+const ENTRY_POINTS: [&str; 3] = ["rehearsal/mod.rs", "rehearsal/what_if.rs", "run/mod.rs"];
 
 #[test]
 fn the_layers_of_the_simulator_depend_one_way() {

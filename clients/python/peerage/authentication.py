@@ -8,9 +8,5 @@ from . import errors
 CODES = ("wrong_token", "too_many_failures")
 
 
-class RefusedError(errors.RefusedError, errors.UnreachableError):
-    """A node refused the client's token.
-
-    It is an :class:`peerage.UnreachableError` too, because earlier releases raised that, and
-    programs catch it. Tell the two apart by ``code``, or catch :class:`peerage.RefusedError` first.
-    """
+class RefusedError(errors.RefusedError):
+    """A node refused the client's token. Another node may accept it."""

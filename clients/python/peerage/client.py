@@ -10,7 +10,9 @@ import copy
 import dataclasses
 import math
 import os
+import random
 import threading
+import time
 from types import TracebackType
 from typing import (
     Any,
@@ -57,6 +59,9 @@ PORT = 6379
 
 #: Keys of one MGET or one page; docs/limits.md, `PAGE_KEYS_MAX`.
 PAGE_KEYS_MAX = 1_000
+
+#: The longest pause of ``update`` after its first conflict, and after any, in seconds.
+_BACKOFF_FIRST, _BACKOFF_MAX = 0.005, 0.1
 
 #: One item of a batch: (key, value), (key, value, ttl), or a dict with "key", "value" and "ttl".
 Item = Union[Tuple[Data, Data], Tuple[Data, Data, Optional[Seconds]], Mapping[str, Any]]
@@ -279,7 +284,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
             types=sibling_types(reply, len(values)),
             degraded=reply.fields.get("degraded") is True,
             expires_ms=None if None in times else max(times),
-            linearizable=reply.fields.get("linearizable") is True,
+            prefer_context=reply.fields.get("prefer_context") is True,
         )
 
     def put(
@@ -307,21 +312,25 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
         *,
         ttl: Optional[Seconds] = None,
     ) -> Written:
-        """Reads all siblings, and replaces exactly those by what ``change`` makes of them.
+        """Replaces the values of ``key`` by what ``change`` makes of them, in one atomic step.
 
-        ``change`` gets no values where the key is absent. What another client writes meanwhile is
-        not lost: it stays beside the new value, for the next update to merge.
+        ``change`` gets all siblings, or no values where the key is absent. If another client has
+        written, deleted or expired the key meanwhile, ``change`` is called again; after ``timeout``
+        the error is ``condition_failed``.
+
+        Only at the levels ``available``, ``local`` and ``one``, and in a bucket that keeps or
+        merges siblings, is a string written at once, with the context of the read. A concurrent
+        write then stays beside it, for the next update to merge.
 
         The key keeps the type of its winner, or that of the sibling which ``change`` returns as it
-        is. A collection, or a key in a bucket that keeps no siblings, is replaced only if nobody
-        has changed it meanwhile; otherwise ``change`` is called again, and after ``timeout`` the
-        error is ``condition_failed``.
+        is.
 
         :param ttl: seconds after which the new value ends; ``math.inf``: it never does. None: it
             ends when the last of the values that were read would have.
         """
         new_ttl = None if ttl == math.inf else seconds(ttl)
         deadline = Deadline(self._patience.timeout)
+        backoff = _BACKOFF_FIRST
         while True:
             seen = self.siblings(key)
             value = to_bytes(change(seen.values))
@@ -329,7 +338,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
             kind = (*kept, *seen.types, STRING)[0]
             # Unlike keep_ttl, this does not make a key permanent that has expired since the read.
             expiry = {"expires_at_ms": seen.expires_ms if ttl is None else None}
-            if kind == STRING and not seen.linearizable:
+            if kind == STRING and seen.prefer_context:
                 return self._put(key, value, kind, context=seen.context, ttl=new_ttl, **expiry)
             condition = {"if_match": seen.context} if seen.values else {"if_absent": True}
             written = self._set_if(key, value, new_ttl, kind, **condition, **expiry)
@@ -337,6 +346,9 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
                 return written
             if deadline.left() == 0:
                 raise RefusedError(f"others kept changing this {kind}", "condition_failed")
+            # Unlike the module's generator, this one differs between forked or seeded processes.
+            time.sleep(min(random.SystemRandom().uniform(0, backoff), deadline.left()))
+            backoff = min(2 * backoff, _BACKOFF_MAX)
 
     def conflicts(self) -> Iterator[Conflict[T]]:
         """Every key that has siblings, with all of its values."""

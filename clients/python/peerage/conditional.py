@@ -52,9 +52,7 @@ class ConditionalWrites(Generic[T]):
 
     def delete_if_value(self, key: Data, value: Data) -> bool:
         """Deletes ``key`` only if it holds ``value``; this is how a lock is released."""
-        # A node of the first release ignores if_value, but refuses if_match.
-        condition = {"if_value": to_bytes(value), "if_match": _ANY_VERSION}
-        return self._ask_if("DELETE", key=to_bytes(key), **condition) is not None
+        return self._ask_if("DELETE", key=to_bytes(key), if_value=to_bytes(value)) is not None
 
     def get_set(self, key: Data, value: Data, *, ttl: Seconds | None = None) -> T | None:
         """Stores ``value`` and returns the value that it replaced."""

@@ -54,7 +54,7 @@ CODES: Dict[str, Code] = {
     "condition_failed": Code("Read the key again, or wait until its holder releases it."),
     "not_a_number": Code("Store a number under the key, or delete it."),
     "overflow": Code("Use a smaller amount, or reset the counter."),
-    "several_partitions": Code("Give the keys one {tag}, or upgrade the cluster."),
+    "several_partitions": Code("Give the keys one {tag}."),
     "wrong_type": Code("Use another key, or delete this one."),
     "aborted": Code("Do what the text says instead."),
     "not_primary": Code("Retry once the election is over.", True),

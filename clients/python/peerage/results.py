@@ -28,8 +28,9 @@ class Siblings(Generic[T]):
     degraded: bool = field(default=False, compare=False)
     #: When the last of the values expires, in ms since 1970; None if one never does.
     expires_ms: Optional[int] = field(default=None, compare=False)
-    #: Whether the bucket keeps no siblings, so that only compare-and-set spares a concurrent write.
-    linearizable: bool = field(default=False, compare=False)
+    #: Whether a change should be written with the context, and not by compare-and-set: the bucket
+    #: keeps or merges siblings, or the level needs no majority.
+    prefer_context: bool = field(default=False, compare=False)
 
     @property
     def value(self) -> Optional[T]:

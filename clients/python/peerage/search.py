@@ -8,12 +8,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Generic
 
-from .errors import RefusedError
 from .results import T
 from .wire import Data, Reply, to_bytes
-
-#: An older node would ignore these, so the reply must confirm them.
-_CONFIRMED_OPTIONS = ("filter", "sort", "count_by")
 
 
 @dataclass(frozen=True)
@@ -191,10 +187,6 @@ class SearchMethods(Generic[T]):
         hits: Hits[T] = Hits()
         if reply.found_nothing:
             return hits
-        is_refined = any(str(fields.get(name) or "").strip() for name in _CONFIRMED_OPTIONS)
-        if is_refined and not reply.fields.get("refined"):
-            happened = f"{command}: the node ignores filters, sorting and counts; upgrade it"
-            raise RefusedError(happened, "not_supported", address=reply.address)
         hits.extend(self._hit(reply, raw) for raw in reply.take("hits", list))
         hits.total = reply.take("total", int)
         hits.skipped = reply.fields.get("skipped", 0)

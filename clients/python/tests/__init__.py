@@ -1,1 +1,1 @@
-"""Tests of the client against nodes that are played; tests/show/python.sh has real ones."""
+"""Tests of the client against nodes that are played; tests/clients/python.sh has real ones."""

@@ -40,14 +40,13 @@ class Secrecy(WithNodes):
 
 
 class WrongTokens(WithNodes):
-    def test_it_is_a_refusal_that_handlers_of_earlier_releases_still_catch(self):
+    def test_it_is_a_refusal_that_no_loop_takes_for_a_lost_connection(self):
         for code in ("wrong_token", "too_many_failures"):
             with self.assertRaises(RefusedError) as caught:
                 self.client(self.node(refusal(code)), token="typo")
             for error in (caught.exception, pickle.loads(pickle.dumps(caught.exception))):
                 self.assertEqual((error.code, error.applied, error.may_retry), (code, "no", False))
-                self.assertIsInstance(error, UnreachableError)
-                self.assertIsInstance(error, ConnectionError)
+                self.assertNotIsInstance(error, ConnectionError)
 
     def test_it_says_more_than_a_node_that_is_down(self):
         node = self.node(refusal("wrong_token"))

@@ -213,12 +213,13 @@ class ConcurrentWriters(Base):
         written = client.put("a", "1")
         self.assertEqual((written.seq, written.siblings, written.debug_ignored), (7, 1, False))
 
-    def test_update_replaces_exactly_what_it_read(self):
+    def test_update_is_conditional_unless_the_node_prefers_a_context(self):
         answer = {"ok": True, "values": ["b", "a"], "context": "S", "vclock": {}}
-        node, client = self.play(answer, WRITTEN)
-        client.update("cart", lambda values: "+".join(sorted(values)))
-        self.assertEqual(node.asked[1]["value"], "a+b")
-        self.assertEqual(node.asked[1]["context"], "S")
+        for more, field in [({}, "if_match"), ({"prefer_context": True}, "context")]:
+            node, client = self.play({**answer, **more}, WRITTEN)
+            client.update("cart", lambda values: "+".join(sorted(values)))
+            self.assertEqual(node.asked[1]["value"], "a+b")
+            self.assertEqual(node.asked[1][field], "S")
 
     def test_update_keeps_the_last_expiry_unless_it_is_given_another(self):
         for times, ttl, sent in [

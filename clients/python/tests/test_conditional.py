@@ -39,7 +39,7 @@ class Conditions(WithNodes):
         self.assertFalse(client.delete_if_value("lock", "me"))
         sent = [{k: v for k, v in one.items() if k.startswith("if_")} for one in node.asked]
         versions = [{"if_match": token} for token in "*cc"]
-        self.assertEqual(sent, [{"if_absent": True}, *versions, {"if_value": "me", "if_match": "*"}])
+        self.assertEqual(sent, [{"if_absent": True}, *versions, {"if_value": "me"}])
 
     def test_a_missing_context_is_not_an_unconditional_write(self):
         node = self.node()

@@ -306,7 +306,7 @@ class Tokens(Base):
 
     def test_a_wrong_token_is_told_and_a_node_without_tokens_takes_everybody(self):
         node = self.node(refusal("wrong_token"))
-        with self.assertRaisesRegex(UnreachableError, "not let in"):
+        with self.assertRaisesRegex(RefusedError, "not let in"):
             self.client(node, token="T")
         open_node = self.node(refusal("no_tokens"), VALUE)
         self.assertEqual(self.client(open_node, token="T").get("a"), "1")

@@ -233,8 +233,7 @@ impl PolicyFlags {
             ("w", self.w.map(u64::from)),
             ("value_bytes_max", self.value_bytes_max.map(u64::from)),
         ];
-        let call =
-            self.level.iter().fold(call, |call, level| call.consistency(level.on_the_wire()));
+        let call = self.level.iter().fold(call, |call, level| call.level(level.on_the_wire()));
         let call = view.iter().fold(call, |call, view| call.text("view", view.name()));
         let words = [
             ("search", &self.search),

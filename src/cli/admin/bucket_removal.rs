@@ -2,7 +2,7 @@
 
 use clap::Args;
 use peerage_client::Call;
-use peerage_core::api::{Level, Subcode};
+use peerage_core::api::{Consistency, Subcode};
 use peerage_core::limits::{CHANGE_TIMEOUT_MS, EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
 
 use super::bucket::print_change;
@@ -49,8 +49,8 @@ impl Removal {
             }
             if round == 0 {
                 let text = format!("bucket remove --delete-keys {}", self.name);
-                // The deletes are ordinary ones. A node of an earlier release refuses this.
-                let _ = client.call(&Call::read("AUDIT").text("text", &text));
+                // The deletes are ordinary ones, which the audit trail would not show.
+                client.call(&Call::read("AUDIT").text("text", &text))?;
             } else if round == ROUNDS_BEFORE_NOTE {
                 eprintln!("waiting up to a minute for expired keys to be purged");
             }
@@ -66,12 +66,13 @@ impl Removal {
         let mut client = self.client.in_bucket(&self.name).client()?;
         let mut cursor = 0;
         loop {
-            let scan = Call::scan(cursor, PAGE_KEYS).text("encoding", "base64").level(Level::All);
+            let scan =
+                Call::scan(cursor, PAGE_KEYS).text("encoding", "base64").level(Consistency::All);
             let page = client.call(&scan)?;
             let mut deletes = Vec::new();
             for key in page.list("keys").unwrap_or_default() {
                 let key = page.decoded(&key).map_err(Failure::unreadable)?;
-                deletes.push(Call::delete(&key).level(Level::All));
+                deletes.push(Call::delete(&key).level(Consistency::All));
             }
             for (result, delete) in client.pipeline(&deletes).into_iter().zip(&deletes) {
                 if result.is_err() {

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use peerage_client::Call;
-use peerage_core::api::Capability;
 use peerage_core::hash::PartitionId;
 use serde::{Deserialize, Serialize};
 
@@ -37,15 +36,14 @@ pub(super) fn lost(client: &mut Client) -> Result<Vec<Transaction>, Failure> {
 /// One list of the ledgers that can be read at a level. The callers report the other partitions.
 fn listed(client: &mut Client, list: &str, level: &str) -> Result<Vec<Transaction>, Failure> {
     let status = client.call(&Call::read("STATUS"))?;
+    // A node without a layout has no partitions.
+    let count = status.number("partitions").and_then(|it| it.try_into().ok()).unwrap_or(0);
     let read = |command| Call::read(command).text("level", level);
-    if status
-        .number("feature_level")
-        .is_none_or(|level| !Capability::SpanningTransactions.exists_at(level))
+    if count == 0
         || client.call(&read("LEDGER_COUNT")).is_ok_and(|it| it.number("count") == Some(0))
     {
         return Ok(Vec::new());
     }
-    let count = status.number("partitions").and_then(|it| it.try_into().ok()).unwrap_or(0);
     let cursors = (0..count).map(|it| PartitionId(it).tokens(count).0.cursor());
     let calls: Vec<_> = cursors.map(|it| read("LEDGER").text("cursor", &it.to_string())).collect();
     let answers = calls.chunks(PIPELINE_MAX).flat_map(|calls| client.pipeline(calls));

@@ -139,9 +139,7 @@ impl Status {
         if !self.check {
             return show_status(&answer, self.client.format(), &mut out);
         }
-        let Some(summary) = answer.text("summary") else {
-            return Err(Failure::Failed(String::from("this node is too old to report its health")));
-        };
+        let summary = answer.text("summary").unwrap_or_default();
         if !answer.claim("ready") {
             return Err(Failure::Failed(format!("not ready: {summary}")));
         }
@@ -182,10 +180,7 @@ pub(crate) fn show_status(
                 words("cluster"),
                 number("epoch"),
                 counted(number("partitions"), "partition"),
-                match ring.feature_level {
-                    Some(_) => ring.copies(),
-                    None => format!("replication factor {}", number("replicas")),
-                }
+                ring.copies()
             ),
             // The summary gives the remedy.
             "unborn" if number("epoch") > 0 => format!("{} is in the wrong cluster", words("node")),
@@ -206,12 +201,7 @@ pub(crate) fn show_status(
     }
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
-        let mut lines = [ring.site_lines(), site_lags(answer)?, ring.activity()].concat();
-        if ring.has_fixed_ring() {
-            let advice = "the ring is fixed until every node runs this version and \
-                          `peerage cluster upgrade` is run";
-            lines.push(format!("feature level 1: {advice}"));
-        }
+        let lines = [ring.site_lines(), site_lags(answer)?, ring.activity()].concat();
         if !lines.is_empty() {
             writeln!(out, "\n{}", lines.join("\n")).map_err(Failure::output)?;
         }
@@ -240,10 +230,11 @@ fn member_row(member: &Answer, format: Format) -> [Cell; 14] {
         Some(health @ ("suspect" | "down" | "left")) => health,
         Some(_) | None => "unreachable",
     };
+    let protocol = member.number("other_protocol").map(|number| format!("protocol {number}"));
     [
         words("site"),
         words("name"),
-        Cell::Text(String::from(state)),
+        Cell::Text(protocol.unwrap_or_else(|| String::from(state))),
         Cell::Number(member.number("partitions").unwrap_or_default()),
         words("client_addr"),
         words("cluster_addr"),
@@ -565,7 +556,7 @@ mod tests {
     }
 
     const STATUS: &str = r#"{"ok":true,"node":"n1","id":"a1","phase":"member","detail":null,
-        "cluster":"c0ffee","epoch":1,"partitions":1024,"replicas":3,"feature_level":2,"copies":1,
+        "cluster":"c0ffee","epoch":1,"partitions":1024,"replicas":3,"copies":1,
         "zones":1,"owners":1,"queued":["n3 joins"],"waits_for":["n2 cannot be reached"],
         "change":{"what":"n2 joins","phase":"copying","done":5,"total":1024},"members":[
         {"name":"n1","id":"a1","client_addr":"127.0.0.1:1","cluster_addr":"127.0.0.1:2",
@@ -638,6 +629,14 @@ mod tests {
             let text = String::from_utf8(out).unwrap();
             assert!(text.contains(title) && text.contains(cell), "{text}");
         }
+    }
+
+    #[test]
+    fn the_state_of_a_member_with_another_protocol_is_that_protocol() {
+        let member = answer(r#"{"name":"n2","health":"down","other_protocol":6}"#);
+        assert!(
+            matches!(&member_row(&member, Format::Table)[2], Cell::Text(it) if it == "protocol 6")
+        );
     }
 
     #[test]

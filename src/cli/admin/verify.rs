@@ -5,7 +5,6 @@ use std::io::{self, Write};
 
 use clap::Args;
 use peerage_client::{Answer, Call};
-use peerage_core::api::Capability;
 use peerage_core::hash::SLOTS;
 use peerage_core::ordering::OrderBy;
 use serde_json::json;
@@ -121,11 +120,7 @@ impl Verify {
             findings.compare_contents(&mut client)?;
             findings.half_applied = ledgers::lost(&mut client)?;
             findings.torn_partitions = status.text("torn_partitions");
-            if findings.verdict().is_ok()
-                && status
-                    .number("feature_level")
-                    .is_some_and(|level| Capability::PagedCollections.exists_at(level))
-            {
+            if findings.verdict().is_ok() {
                 findings.damaged = verify_trees::damaged(&mut client)?;
             }
         }
@@ -149,13 +144,6 @@ impl Findings {
             loop {
                 let call = Call::read("VERIFY").text("cursor", &cursor.to_string());
                 let answer = client.call(&call.json("contents", "true"))?;
-                if !answer.claim("contents") {
-                    progress.finish();
-                    eprintln!(
-                        "warning: the node runs an older version, which compares only clocks"
-                    );
-                    return Ok(());
-                }
                 parts.add(&answer);
                 let before = std::mem::replace(&mut cursor, answer.number("cursor").unwrap_or(0));
                 if cursor <= before || cursor / slots != partition {

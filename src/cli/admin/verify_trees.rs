@@ -45,10 +45,6 @@ pub(super) fn damaged(client: &mut Client) -> Result<Vec<(String, Vec<u8>)>, Fai
 fn check(client: &mut Client, bucket: &str, key: &[u8]) -> Result<(), Failure> {
     let first = salvage::inspection(key, "check").text("bucket", bucket);
     let mut answer = parts::read_part(client, key, &first)?;
-    if answer.is_none() {
-        // An older leader cannot check, but a plain read passes most pages too.
-        return parts::download_live(client, key, &|call| call.text("bucket", bucket)).map(drop);
-    }
     while let Some(cursor) = answer.and_then(|it| it.text("cursor")) {
         answer = parts::read_part(client, key, &first.clone().text("cursor", &cursor))?;
     }

@@ -4,24 +4,21 @@ use std::fs;
 use std::path::Path;
 
 use peerage_client::{Call, Client};
+use procfs_core::{CpuInfo, FromRead, LoadAverage, Meminfo, MountEntry};
 
 /// Name-value pairs that describe the environment.
 pub(crate) type Facts = Vec<(&'static str, String)>;
 
 /// Describes the machine from `/proc`, omitting anything unavailable.
 pub(crate) fn machine(data_dir: Option<&Path>) -> Facts {
-    let read = |path: &str| fs::read_to_string(path).ok();
-    let field = |text: &str, name: &str| {
-        let line = text.lines().find(|line| line.starts_with(name))?;
-        Some(line.split_once(':')?.1.trim().to_owned())
-    };
-    let model = read("/proc/cpuinfo").and_then(|text| field(&text, "model name"));
+    let cpus = CpuInfo::from_file("/proc/cpuinfo").ok();
+    let model = cpus.and_then(|cpus| cpus.model_name(0).map(String::from));
     let cores = std::thread::available_parallelism().ok().map(|cores| cores.to_string());
-    let memory = read("/proc/meminfo").and_then(|text| field(&text, "MemTotal"));
-    let kernel = read("/proc/sys/kernel/osrelease").map(|text| text.trim().to_owned());
-    let load = read("/proc/loadavg").and_then(|text| Some(text.split_once(' ')?.0.to_owned()));
-    let mounts = read("/proc/mounts");
-    let disk = data_dir.zip(mounts).and_then(|(path, text)| file_system(&text, path));
+    let memory = Meminfo::from_file("/proc/meminfo").ok();
+    let memory = memory.map(|memory| format!("{} kB", memory.mem_total / 1_024));
+    let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").ok().map(|it| it.trim().into());
+    let load = LoadAverage::from_file("/proc/loadavg").ok().map(|load| format!("{:.2}", load.one));
+    let disk = data_dir.and_then(|path| file_system(Vec::from_file("/proc/mounts").ok()?, path));
     let facts = [
         ("processor", model),
         ("cores", cores),
@@ -63,14 +60,9 @@ pub(crate) fn json(facts: &Facts) -> serde_json::Value {
 }
 
 /// The file system type of `path`, from the mount point that is its longest prefix.
-fn file_system(mounts: &str, path: &Path) -> Option<String> {
-    let mount = |line: &str| {
-        let mut columns = line.split(' ').skip(1);
-        let point = columns.next()?;
-        let prefix = path.starts_with(point).then_some(point.len())?;
-        Some((prefix, columns.next()?.to_owned()))
-    };
-    mounts.lines().filter_map(mount).max_by_key(|(prefix, _)| *prefix).map(|(_, kind)| kind)
+fn file_system(mounts: Vec<MountEntry>, path: &Path) -> Option<String> {
+    let above = mounts.into_iter().filter(|mount| path.starts_with(&mount.fs_file));
+    above.max_by_key(|mount| mount.fs_file.len()).map(|mount| mount.fs_vfstype)
 }
 
 #[cfg(test)]
@@ -80,7 +72,8 @@ mod tests {
     #[test]
     fn the_file_system_of_a_path_is_that_of_its_nearest_mount() {
         let mounts = "/dev/vda / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/vdb /tm xfs rw 0 0\n";
-        let of = |path: &str| file_system(mounts, Path::new(path));
+        let of =
+            |path: &str| file_system(Vec::from_read(mounts.as_bytes()).unwrap(), Path::new(path));
         assert_eq!(of("/tmp/x").as_deref(), Some("tmpfs"));
         assert_eq!(of("/var/x").as_deref(), Some("ext4"));
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use peerage_client::tls::common::{certificates, server_name};
 use peerage_core::api::is_bucket_name as is_file_name;
-use peerage_core::encoding::Hex;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
@@ -204,7 +203,7 @@ impl Create {
                 .map_err(|error| unusable(&cert_path, &error));
         }
         // A name of its own lets a node tell a foreign CA from a forged signature.
-        let name = format!("Peerage CA {}", Hex(&random()?[..4]));
+        let name = format!("Peerage CA {}", hex::encode(&random()?[..4]));
         let mut params = params(&name, Vec::new(), CA_DAYS)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

@@ -107,16 +107,31 @@ impl Init {
         create_private(Path::new(SECRET), &secret::new_line()?)?;
         let token = token::create_unlimited("admin", Role::Admin, Path::new(TOKENS))?;
         create_private(Path::new(ADMIN_TOKEN), &format!("{token}\n"))?;
-        let variables = format!(
-            "export PEERAGE_ADDR='{}'\nexport PEERAGE_TOKEN_FILE=\"$PWD/{ADMIN_TOKEN}\"\n\
-             export PEERAGE_TLS_CA_FILE=\"$PWD/{}/ca.crt\"\n",
-            self.nodes.iter().map(NewNode::client_address).collect::<Vec<_>>().join(","),
-            certs::FOLDER
-        );
-        create_private(Path::new(CLIENT_VARIABLES), &variables)?;
+        create_private(Path::new(CLIENT_VARIABLES), &self.client_variables()?)?;
         let seeds: String = self.nodes.iter().flat_map(|node| [node.host.as_str(), "\n"]).collect();
         // Last, because it shows that the other files are complete.
         create_private(Path::new(SEEDS), &seeds)
+    }
+
+    /// A shell script that names the files beside it, wherever it is loaded from.
+    fn client_variables(&self) -> Result<String, Failure> {
+        let path = std::path::absolute(CLIENT_VARIABLES)
+            .map_err(|error| Failure::Failed(format!("cannot find this directory: {error}")))?;
+        let path = path.to_string_lossy().replace('\'', r"'\''");
+        let addresses = self.nodes.iter().map(NewNode::client_address).collect::<Vec<_>>();
+        Ok(format!(
+            r#"# If you move this file, correct its path below. Bash and zsh do not need that.
+peerage_env=${{BASH_SOURCE:-${{ZSH_VERSION:+$0}}}}
+[ -n "$peerage_env" ] || peerage_env='{path}'
+case $peerage_env in /*) ;; *) peerage_env=$PWD/${{peerage_env#./}} ;; esac
+export PEERAGE_ADDR='{}'
+export PEERAGE_TOKEN_FILE="${{peerage_env%/*}}/{ADMIN_TOKEN}"
+export PEERAGE_TLS_CA_FILE="${{peerage_env%/*}}/{}/ca.crt"
+unset peerage_env
+"#,
+            addresses.join(","),
+            certs::FOLDER
+        ))
     }
 }
 

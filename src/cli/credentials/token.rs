@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand, ValueEnum};
 use peerage_core::api::access::scope::AccessScope;
-use peerage_core::api::{Grant, Role, Tokens, TokensExt, is_name};
+use peerage_core::api::{Grant, Role, Tokens, is_name};
 use peerage_core::config::Config;
 
 use super::secret::{print, random, shown};
@@ -117,8 +117,10 @@ impl TokenCommand {
                     RoleWord::Write => Role::Write,
                     RoleWord::Admin => Role::Admin,
                 };
-                let token = create(name, role, scope, tokens_file)?;
+                let (token, draft) = prepare(name, role, scope, tokens_file)?;
+                // A token that nobody has seen would only block its name.
                 print(&format!("{token}\n"))?;
+                draft.commit()?;
                 eprintln!(
                     "the token is shown only once; {} stores its hash",
                     tokens_file.display()
@@ -212,10 +214,17 @@ pub(in crate::cli) fn generate() -> Result<String, Failure> {
 
 /// Adds a token without a scope.
 pub(super) fn create_unlimited(name: &str, role: Role, path: &Path) -> Result<String, Failure> {
-    create(name, role, &ScopeFlags::default(), path)
+    let (token, draft) = prepare(name, role, &ScopeFlags::default(), path)?;
+    draft.commit().map(|()| token)
 }
 
-fn create(name: &str, role: Role, scope: &ScopeFlags, path: &Path) -> Result<String, Failure> {
+/// A new token, and the draft of the file that has it.
+fn prepare(
+    name: &str,
+    role: Role,
+    scope: &ScopeFlags,
+    path: &Path,
+) -> Result<(String, Draft), Failure> {
     if !is_name(name) {
         let text = "a token name must be 1 to 64 visible ASCII characters, without spaces";
         return Err(Failure::Usage(String::from(text)));
@@ -234,8 +243,7 @@ fn create(name: &str, role: Role, scope: &ScopeFlags, path: &Path) -> Result<Str
     }
     text.extend([&Grant::of(&token, role, name).line(), &line_end(scope.as_ref()), "\n"]);
     draft.write_all(text.as_bytes())?;
-    draft.commit()?;
-    Ok(token)
+    Ok((token, draft))
 }
 
 /// Removes the lines with this name, and any other line of the same token.
@@ -322,9 +330,8 @@ mod tests {
     fn a_token_is_added_under_its_name_and_only_its_digest_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("tokens");
-        let unlimited = ScopeFlags::default();
-        let token = create("app", Role::Write, &unlimited, &path).unwrap();
-        let other = create("report", Role::Read, &unlimited, &path).unwrap();
+        let token = create_unlimited("app", Role::Write, &path).unwrap();
+        let other = create_unlimited("report", Role::Read, &path).unwrap();
         assert_ne!(token, other);
         assert_eq!(token.len(), 43);
         let text = std::fs::read_to_string(&path).unwrap();
@@ -333,11 +340,7 @@ mod tests {
         assert_eq!(grants[0], Grant::of(&token, Role::Write, "app"));
         assert_eq!(grants[1], Grant::of(&other, Role::Read, "report"));
         for name in ["app", "", "a b"] {
-            assert_eq!(
-                create(name, Role::Read, &unlimited, &path).unwrap_err().code(),
-                2,
-                "{name}"
-            );
+            assert_eq!(create_unlimited(name, Role::Read, &path).unwrap_err().code(), 2, "{name}");
         }
     }
 

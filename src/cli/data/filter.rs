@@ -57,7 +57,7 @@ pub(crate) fn page(
     let shown = Version { kind: None, expires_ms: None, value: Vec::new() };
     let stored = |key| Stored { key, shown: shown.clone(), siblings: Vec::new() };
     let records = page.records.into_iter().map(|record| stored(record.key)).collect();
-    Ok(FullPage { records, large: BTreeMap::new(), next: page.next, is_full: false })
+    Ok(FullPage { records, large: BTreeMap::new(), next: page.next })
 }
 
 impl Filter {

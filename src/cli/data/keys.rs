@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use peerage_client::{Answer, Call};
-use peerage_core::api::collection::{self, KindExt};
+use peerage_core::api::collection::{self};
 use peerage_core::limits;
 
 use super::argument;

@@ -10,7 +10,7 @@
 
 use std::io::{self, StdoutLock};
 
-use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::api::collection::Kind;
 
 use super::filter::Content;
 use crate::cli::output::{Cell, Format, Printer};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use peerage_client::{Answer, Change, ChangeBatch, ChangesExt, Kind, ValueType, is_temporary};
+use peerage_client::{Answer, Change, ChangeBatch, Kind, ValueType, is_temporary};
 use peerage_server::logging;
 use serde_json::Value;
 

@@ -10,7 +10,7 @@ use peerage_client::{Client, Tls};
 use peerage_core::api::{Grant, Role, Tokens};
 use peerage_core::cluster::Secret;
 use peerage_core::config::Config;
-use peerage_server::{Extras, Node};
+use peerage_server::{Node, NodeOptions};
 
 use super::command_line::Variables;
 use crate::cli::credentials::{secret, token};
@@ -26,7 +26,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub(super) fn new(config: &Config, extras: &Extras) -> Result<Self, Failure> {
+    pub(super) fn new(config: &Config, options: &NodeOptions) -> Result<Self, Failure> {
         let trust = |file: PathBuf| match Tls::from_ca_file(&file) {
             Ok(tls) => Ok((file, tls)),
             Err(error) => Err(Failure::Usage(format!("cannot use {}: {error}", file.display()))),
@@ -34,7 +34,7 @@ impl Access {
         Ok(Self {
             tokens: config.tokens_file.clone().zip(Some(token::generate()?)),
             secret: config.tokens_file.as_ref().and(Some(Secret::new(secret::random()?))),
-            tls: extras.tls.ca_file.clone().map(trust).transpose()?,
+            tls: options.tls.ca_file.clone().map(trust).transpose()?,
         })
     }
 

@@ -14,7 +14,7 @@ use crate::cli::parser::Grammar;
 const SHORT_FORMS: [&str; 7] = ["get", "set", "put", "del", "delete", "search", "explain"];
 
 /// The steps of scenarios that the command line has under another name.
-const STEPS: [(&str, &str); 10] = [
+const STEPS: [(&str, &str); 9] = [
     ("set_if_absent", "set --if-absent"),
     ("set_if_match", "set --if-match last_read"),
     ("delete_if_match", "del --if-match last_read"),
@@ -24,7 +24,6 @@ const STEPS: [(&str, &str); 10] = [
     ("cancel", "cluster cancel --yes"),
     ("force_remove", "cluster force-remove --yes"),
     ("remove_site", "cluster remove-site --yes"),
-    ("upgrade", "cluster upgrade --yes"),
 ];
 
 /// The arguments that follow `peerage`, or `None` if the line is the prompt's own.

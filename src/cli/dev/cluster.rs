@@ -9,7 +9,7 @@ use peerage_core::api::Mode;
 use peerage_core::config::Config;
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
-use peerage_server::{Extras, LinkControl, LinkControlExt, Node, NodeExt, NodeOptions, StartError};
+use peerage_server::{LinkControl, Node, NodeOptions, StartError};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -47,7 +47,7 @@ pub(crate) struct Cluster {
     /// Descriptions of the one-way cuts.
     one_way: Vec<String>,
     /// The further settings that all nodes share.
-    extras: Extras,
+    options: NodeOptions,
     access: Access,
     directory: Directory,
     /// Whether no node had a data directory before this run.
@@ -103,7 +103,7 @@ impl DevNode {
 impl Cluster {
     /// Configures a cluster from the arguments without starting it.
     pub(crate) fn new(dev: &Dev) -> Result<Self, Failure> {
-        let Common { config: common, extras, mode, redis_mode } = dev.settings.load()?;
+        let Common { config: common, options, mode, redis_mode } = dev.settings.load()?;
         let mode = dev.mode.map(ModeWord::mode).or(mode);
         let sites = dev.sites.clone().unwrap_or_default();
         let count = if sites.0.is_empty() { usize::from(dev.nodes) } else { sites.0.len() };
@@ -118,7 +118,7 @@ impl Cluster {
         if mode == Some(Mode::PrimarySecondary) && count > REPLICAS_MAX.into() {
             return Err(Failure::Usage(too_many_members()));
         }
-        let access = Access::new(&common, &extras)?;
+        let access = Access::new(&common, &options)?;
         let ports = ports(dev.port, count)?;
         let directory = Directory::new(dev.data_dir.as_deref(), "dev")?;
         let nodes = (0..count)
@@ -148,7 +148,7 @@ impl Cluster {
             links: LinkControl::default(),
             cut: None,
             one_way: Vec::new(),
-            extras,
+            options,
             access,
             directory,
             first_port: dev.port,
@@ -181,10 +181,10 @@ impl Cluster {
     /// Starts the stopped node `number` (counted from 1).
     pub(crate) fn restart(&mut self, number: usize) -> Result<(), Failure> {
         self.set_latency(self.latency);
-        let common = self.extras.clone();
+        let common = self.options.clone();
         let (links, mode, http_port) = (self.links.clone(), self.mode, self.http_port(number)?);
         let (redis_mode, tokens) = (self.redis_mode, self.access.tokens()?.map(Arc::new));
-        let secret = self.access.secret.clone();
+        let secrets = self.access.secret.iter().cloned().collect();
         let site = self.sites.of(number).map(String::from);
         let dev_node = self.dev_node(number)?;
         if dev_node.node.as_ref().is_some_and(|node| node.failed().is_none()) {
@@ -193,18 +193,18 @@ impl Cluster {
         // A failed node holds its directory lock until it is dropped.
         dev_node.node = None;
         dev_node.http_port = Some(http_port);
-        let mut extras = Extras { http_port: dev_node.http_port, site, ..common };
-        for port in extras.sentinel_port.iter_mut().chain(&mut extras.redis_cluster_port) {
+        let mut options =
+            NodeOptions { links, secrets, tokens, http_port: dev_node.http_port, site, ..common };
+        for port in options.sentinel_port.iter_mut().chain(&mut options.redis_cluster_port) {
             *port = u16::try_from(usize::from(*port) + number - 1).map_err(|_too_high| {
                 Failure::Usage(format!("not enough ports above {port}; set a lower one"))
             })?;
         }
-        (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (dev_node.replaces, 0);
-        extras.cluster.mode = mode;
-        extras.cluster.redis_standalone = redis_mode == Some(RedisMode::Standalone);
-        extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
-        let options = NodeOptions { links, secret, tokens };
-        let node = Node::start_with(dev_node.config.clone(), options, &extras)
+        (options.cluster.replace, options.cluster.bootstrap_delay_ms) = (dev_node.replaces, 0);
+        options.cluster.mode = mode;
+        options.cluster.redis_standalone = redis_mode == Some(RedisMode::Standalone);
+        options.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
+        let node = Node::start(dev_node.config.clone(), options)
             .map_err(|error| with_number(number, &error))?;
         (dev_node.node, dev_node.is_removed) = (Some(node), false);
         Ok(())

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use peerage_core::api::Mode;
 use peerage_core::config::Config;
-use peerage_server::{Extras, logging};
+use peerage_server::{NodeOptions, logging};
 use toml::de::{DeTable, DeValue};
 
 use crate::cli::failure::Failure;
@@ -35,7 +35,7 @@ pub(super) struct SettingsFlags {
 /// What all nodes have in common.
 pub(super) struct Common {
     pub(super) config: Config,
-    pub(super) extras: Extras,
+    pub(super) options: NodeOptions,
     pub(super) mode: Option<Mode>,
     pub(super) redis_mode: Option<RedisMode>,
 }
@@ -46,15 +46,15 @@ impl SettingsFlags {
         values.extend(self.set.iter().cloned());
         values.entry("segment_bytes".into()).or_insert_with(|| SEGMENT_BYTES.to_string());
         let lines: Vec<_> = values.iter().map(|(name, it)| format!("{name} = {it}")).collect();
-        let Loaded { mut config, mut extras, requested, logs, .. } =
+        let Loaded { mut config, mut options, requested, logs, .. } =
             parse_file(Path::new("what --set gives"), &lines.join("\n"))?;
-        complete(&mut config, &mut extras)?;
+        complete(&mut config, &mut options)?;
         if logs.level().is_some() {
             logging::set_level(logs.level());
         }
         let mode = values.get("mode").map(|word| word.to_ascii_lowercase());
         let mode = mode.and_then(|it| Mode::from_name(it.trim_matches(['"', '\''])));
-        Ok(Common { config, extras, mode, redis_mode: requested.redis_mode })
+        Ok(Common { config, options, mode, redis_mode: requested.redis_mode })
     }
 }
 

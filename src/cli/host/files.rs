@@ -6,8 +6,6 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use peerage_client::new_request_id;
-
 use crate::tools::host::{Access, File, FileKind, Files, Handle};
 
 /// The longest chain of symbolic links that is followed, as in Linux.
@@ -36,10 +34,7 @@ impl Files for SystemFiles {
     }
 
     fn temporary(&self, folder: &Path) -> io::Result<File> {
-        let path = folder.join(format!("peerage-{}", new_request_id()?));
-        let file = private().read(true).create_new(true).open(&path)?;
-        fs::remove_file(path)?;
-        Ok(File(Box::new(SystemFile(file))))
+        Ok(File(Box::new(SystemFile(tempfile::tempfile_in(folder)?))))
     }
 
     fn temporary_folder(&self) -> PathBuf {

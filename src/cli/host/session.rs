@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use peerage_client::{Client, ClientExt};
+use peerage_client::Client;
 use peerage_core::causality::SessionToken;
 
 use crate::cli::failure::Failure;

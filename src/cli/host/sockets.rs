@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use peerage_client as client;
-use peerage_client::{Answer, Call, ClientExt, Error};
+use peerage_client::{Answer, Call, Error};
 use tokio::runtime::Runtime;
 
 use super::{CredentialFile, SessionFile};

@@ -3,8 +3,6 @@
 //! Keys and values are bytes. If they are all UTF-8, a row shows them as text. Otherwise it shows
 //! all of them in base64 and adds `"encoding":"base64"`, as the protocol does.
 //!
-//! Source of the CSV rules: RFC 4180.
-//!
 //! # Output
 //!
 //! Results go to stdout; messages and progress go to stderr. `--output` takes `table`, `json` (one
@@ -40,6 +38,8 @@ use std::io::{self, IsTerminal, Write};
 
 use clap::ValueEnum;
 use comfy_table::{Cell as TableCell, ContentArrangement, Table, presets};
+use csv::Terminator::{self, CRLF};
+use csv::WriterBuilder;
 
 use super::failure::Failure;
 use crate::tools::spreadsheet;
@@ -162,21 +162,19 @@ impl<W: Write> Printer<W> {
 
     fn csv_header(&mut self) -> io::Result<()> {
         let start = if self.format == Format::Excel { spreadsheet::BYTE_ORDER_MARK } else { "" };
-        write!(self.out, "{start}{},encoding{}", self.columns.join(","), self.line_end())
+        self.out.write_all(start.as_bytes())?;
+        self.csv_line(&[self.columns, &["encoding"]].concat())
     }
 
     fn csv_row(&mut self, cells: &[Cell], base64: bool) -> io::Result<()> {
         if self.rows == 0 {
             self.csv_header()?;
         }
-        let fields: Vec<String> = cells.iter().map(|cell| cell.for_csv(base64)).collect();
+        let mut fields: Vec<String> = cells.iter().map(|cell| cell.for_csv(base64)).collect();
         let is_excel = self.format == Format::Excel;
         let has_formula = fields.iter().any(|field| spreadsheet::has_formula(field));
-        for mut field in fields {
-            if is_excel || has_formula {
-                field = spreadsheet::as_text(&field);
-            }
-            write!(self.out, "{},", csv_field(&field))?;
+        if is_excel || has_formula {
+            fields = fields.iter().map(|field| spreadsheet::as_text(field)).collect();
         }
         let encoding = if base64 {
             "base64"
@@ -185,11 +183,18 @@ impl<W: Write> Printer<W> {
         } else {
             ""
         };
-        write!(self.out, "{encoding}{}", self.line_end())
+        self.csv_line(&fields.iter().map(String::as_str).chain([encoding]).collect::<Vec<_>>())
     }
 
-    fn line_end(&self) -> &'static str {
-        if self.format == Format::Excel { "\r\n" } else { "\n" }
+    /// The writer has a buffer of its own, because it would flush the output after every line.
+    fn csv_line(&mut self, fields: &[&str]) -> io::Result<()> {
+        let mut line = WriterBuilder::new()
+            .terminator(if self.format == Format::Excel { CRLF } else { Terminator::Any(b'\n') })
+            .buffer_capacity(fields.iter().map(|field| field.len() + 4).sum())
+            .from_writer(Vec::new());
+        line.write_record(fields)?;
+        line.flush()?;
+        self.out.write_all(line.get_ref())
     }
 
     fn object(&self, cells: &[Cell], more: &[(&str, Cell)], base64: bool) -> String {
@@ -257,14 +262,6 @@ fn is_lost_in_csv(cells: &[Cell]) -> bool {
 
 fn encoded(bytes: &[u8], base64: bool) -> String {
     if base64 { text::base64(bytes) } else { String::from_utf8_lossy(bytes).into_owned() }
-}
-
-fn csv_field(field: &str) -> String {
-    if field.contains(['"', ',', '\n', '\r']) {
-        format!("\"{}\"", field.replace('"', "\"\""))
-    } else {
-        String::from(field)
-    }
 }
 
 /// Prints one row of counts, as the summary of a command.

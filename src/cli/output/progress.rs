@@ -133,6 +133,7 @@ impl Progress {
 fn rate(count: u64, unit: &str, elapsed: Duration) -> String {
     let ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
     let per_second = count.saturating_mul(1_000) / ms;
+    let unit = if count == 1 { unit.trim_end_matches('s') } else { unit };
     format!("{} {unit}, {}/s", HumanCount(count), HumanCount(per_second))
 }
 
@@ -143,6 +144,7 @@ mod tests {
     #[test]
     fn the_rate_is_a_whole_number_also_at_the_start() {
         assert_eq!(rate(12_345, "keys", Duration::from_secs(10)), "12,345 keys, 1,234/s");
+        assert_eq!(rate(1, "keys", Duration::from_secs(1)), "1 key, 1/s");
         assert_eq!(rate(0, "keys", Duration::ZERO), "0 keys, 0/s");
     }
 

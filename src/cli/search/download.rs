@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
+use ureq::ProxyProtocol::{Http, Https};
 use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
 use ureq::{Agent, Proxy};
 
@@ -61,7 +62,7 @@ pub(super) fn fetch(folder: &Path, replace: Replace) -> Result<(), Failure> {
         let draft = Draft::begin(host, &folder.join(name), &MODEL_FILE, replace)?;
         let urls =
             REVISIONS.map(|revision| format!("{endpoint}/{REPOSITORY}/resolve/{revision}/{name}"));
-        let agent = agent(super::proxy::for_url(endpoint)?);
+        let agent = agent()?;
         let progress = Progress::of(name, "bytes", Some(length));
         let received = download(&agent, &urls, length, draft.file(), &progress);
         progress.finish();
@@ -82,7 +83,12 @@ pub(super) fn fetch(folder: &Path, replace: Replace) -> Result<(), Failure> {
 }
 
 #[expect(deprecated, reason = "ring has no post-quantum key exchange; checksums protect the files")]
-fn agent(proxy: Option<Proxy>) -> Agent {
+fn agent() -> Result<Agent, Failure> {
+    let proxy = Proxy::try_from_env();
+    if proxy.as_ref().is_some_and(|it| !matches!(it.protocol(), Http | Https)) {
+        let why = "SOCKS proxies are not supported; unset the variable, such as all_proxy";
+        return Err(Failure::Failed(format!("cannot download the model: {why}")));
+    }
     let tls = TlsConfig::builder()
         .provider(TlsProvider::Rustls)
         .root_certs(RootCerts::PlatformVerifier)
@@ -92,7 +98,7 @@ fn agent(proxy: Option<Proxy>) -> Agent {
         .proxy(proxy)
         .timeout_connect(Some(TIMEOUT))
         .timeout_per_read(Some(TIMEOUT));
-    config.build().into()
+    Ok(config.build().into())
 }
 
 /// Writes the body of the first URL that has one, and returns its checksum.
@@ -118,19 +124,10 @@ fn copy(mut from: impl Read, mut to: impl Write, on_bytes: impl Fn(u64)) -> io::
     loop {
         let count = from.read(&mut buffer)?;
         if count == 0 {
-            return Ok(hash
-                .finalize()
-                .iter()
-                .flat_map(|byte| [byte >> 4, byte & 15])
-                .map(hex_digit)
-                .collect());
+            return Ok(hex::encode(hash.finalize()));
         }
         hash.update(&buffer[..count]);
         to.write_all(&buffer[..count])?;
         on_bytes(count as u64);
     }
-}
-
-fn hex_digit(nibble: u8) -> char {
-    char::from(b"0123456789abcdef"[usize::from(nibble)])
 }

@@ -7,14 +7,12 @@ mod download;
 mod download;
 pub(super) mod index;
 pub(super) mod model;
-#[cfg(feature = "semantic")]
-mod proxy;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 
 use clap::{Args, ValueEnum};
-use peerage_client::{AnswerExt, Call, Hit, Hits};
+use peerage_client::{Call, Hit, Hits};
 use peerage_core::limits::{SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX};
 
 use super::client::{ClientFlags, ReadFlags};
@@ -112,7 +110,7 @@ impl Search {
             if answer.is_not_found() {
                 return Err(Failure::Failed(format!("there is no key {}", self.query.join(" "))));
             }
-            let hits = if self.is_refined() { answer.refined_hits() } else { answer.hits() };
+            let hits = answer.hits();
             hits.map_err(Failure::unreadable)
         };
         let mut found = page(self.cursor.as_ref())?;
@@ -157,11 +155,6 @@ impl Search {
         let is_by_meaning = matches!(self.mode, Mode::Semantic | Mode::Similar);
         let by_key = (self.all && self.cursor.is_none() && !is_by_meaning).then_some("_key");
         self.sort.as_deref().map(str::trim_start).or(by_key)
-    }
-
-    fn is_refined(&self) -> bool {
-        let options = [self.filter.as_deref(), self.order()];
-        options.into_iter().flatten().any(|it| !it.trim().is_empty()) || !self.count_by.is_empty()
     }
 
     fn call(&self) -> Call {

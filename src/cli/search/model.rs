@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use peerage_server::{Extras, default_model_dir};
+use peerage_server::{NodeOptions, default_model_dir};
 use serde::Deserialize;
 
 use crate::cli::failure::Failure;
@@ -25,7 +25,7 @@ pub(crate) struct SearchSettings {
 Downloads sentence-transformers/all-MiniLM-L6-v2 (Apache-2.0, 91 MB) from Hugging Face, or from the
 mirror that HF_ENDPOINT names, and verifies its checksums. Run it on every machine that has a node,
 as the user that runs the node. A running node finds the model without a restart.
-The variables https_proxy, http_proxy, all_proxy and no_proxy apply.
+The first of all_proxy, https_proxy and http_proxy applies, and no_proxy.
 
 Examples:
   peerage model fetch
@@ -53,9 +53,9 @@ impl SearchSettings {
     /// The name of the setting in the file.
     pub(crate) const KEY: &str = "model_dir";
 
-    /// Sets in `extras` what was given.
-    pub(crate) fn apply(&self, extras: &mut Extras) {
-        extras.model_dir = self.model_dir.clone().or(extras.model_dir.take());
+    /// Sets in `options` what was given.
+    pub(crate) fn apply(&self, options: &mut NodeOptions) {
+        options.model_dir = self.model_dir.clone().or(options.model_dir.take());
     }
 }
 

@@ -4,9 +4,9 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use peerage_core::cluster::{LayoutExt, LayoutSitesExt, RoleExt, View, check_site_name};
+use peerage_core::cluster::{View, check_site_name};
 use peerage_core::limits::NODES_MAX;
-use peerage_server::Extras;
+use peerage_server::NodeOptions;
 use serde::Deserialize;
 
 use crate::cli::failure::Failure;
@@ -131,24 +131,24 @@ impl ClusterSettings {
         "restored",
     ];
 
-    /// Sets in `extras` whatever was given.
-    pub(super) fn apply(&self, extras: &mut Extras) -> Result<(), Failure> {
+    /// Sets in `options` whatever was given.
+    pub(super) fn apply(&self, options: &mut NodeOptions) -> Result<(), Failure> {
         if self.bootstrap_expect.is_some_and(|count| usize::from(count.get()) > NODES_MAX) {
             return Err(Failure::Usage(format!("bootstrap-expect must be 1 to {NODES_MAX}")));
         }
         if let Some(site) = &self.site {
             check_site_name(site).map_err(Failure::Usage)?;
-            extras.site = Some(site.clone());
+            options.site = Some(site.clone());
         }
         let set = |setting: &mut Option<u16>, given: Option<NonZeroU16>| {
             *setting = given.map(NonZeroU16::get).or(*setting);
         };
-        set(&mut extras.advertise_port, self.advertise_port);
-        set(&mut extras.advertise_cluster_port, self.advertise_cluster_port);
-        set(&mut extras.sentinel_port, self.sentinel_port);
-        set(&mut extras.redis_cluster_port, self.redis_cluster_port);
-        extras.is_restored = self.restored.unwrap_or(extras.is_restored);
-        let options = &mut extras.cluster;
+        set(&mut options.advertise_port, self.advertise_port);
+        set(&mut options.advertise_cluster_port, self.advertise_cluster_port);
+        set(&mut options.sentinel_port, self.sentinel_port);
+        set(&mut options.redis_cluster_port, self.redis_cluster_port);
+        options.is_restored = self.restored.unwrap_or(options.is_restored);
+        let options = &mut options.cluster;
         set(&mut options.bootstrap_expect, self.bootstrap_expect);
         options.allow_bootstrap = self.allow_bootstrap.unwrap_or(options.allow_bootstrap);
         options.auto_join = self.auto_join.unwrap_or(options.auto_join);

@@ -8,7 +8,7 @@ use peerage_server as server;
 use peerage_server::default_model_dir;
 use serde_json::{Map, Value, json};
 
-use super::credentials;
+use super::read_credentials;
 use super::settings::{Loaded, Settings};
 use crate::cli::credentials::secret::print;
 use crate::cli::failure::Failure;
@@ -42,8 +42,8 @@ impl ConfigCommand {
         let (Action::Check(settings) | Action::Show(settings)) = &self.action;
         let mut loaded = settings.load()?;
         if matches!(self.action, Action::Check(_)) {
-            let options = credentials(&mut loaded)?;
-            server::check_settings(&loaded.config, &options, &loaded.extras)
+            read_credentials(&mut loaded)?;
+            server::check_settings(&loaded.config, &loaded.options)
                 .map_err(|error| Failure::Usage(error.to_string()))?;
             print("# the settings are valid\n")?;
         }
@@ -53,10 +53,10 @@ impl ConfigCommand {
 
 /// Every setting by its name in the file. `null` means that it is not set.
 pub(in crate::cli) fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
-    let Loaded { config, extras, requested, modes, .. } = loaded;
+    let Loaded { config, options, requested, modes, .. } = loaded;
     let not_text = |error| Failure::Usage(format!("a setting cannot be shown: {error}"));
     let text = |path: &std::path::Path| serde_json::to_value(path).map_err(not_text);
-    let cluster = &extras.cluster;
+    let cluster = &options.cluster;
     let has_primary = cluster.mode == Some(Mode::PrimarySecondary);
     let more = json!({
         // The peers were appended to the seeds.
@@ -65,33 +65,33 @@ pub(in crate::cli) fn effective(loaded: &Loaded) -> Result<Map<String, Value>, F
         "memory_bytes": server::memory_budget(config),
         "replicas": if has_primary { requested.replicas } else { Some(config.replicas) },
         "partitions": if has_primary { requested.partitions } else { Some(config.partitions) },
-        "advertise_port": extras.advertise_port,
-        "advertise_cluster_port": extras.advertise_cluster_port,
+        "advertise_port": options.advertise_port,
+        "advertise_cluster_port": options.advertise_cluster_port,
         "bootstrap_expect": cluster.bootstrap_expect,
         "allow_bootstrap": cluster.allow_bootstrap,
         "auto_join": cluster.auto_join,
-        "site": extras.site,
+        "site": options.site,
         "replace": cluster.replace,
         "auto_replace": cluster.auto_replace,
-        "restored": extras.is_restored,
+        "restored": options.is_restored,
         "mode": cluster.mode,
         "redis_mode": loaded.requested.redis_mode.map(crate::cli::serve::RedisMode::name),
         "peers": modes.peers,
         "primary": cluster.prefers_primary,
-        "redirect": extras.redirect,
-        "model_dir": text(&extras.model_dir.clone().unwrap_or_else(default_model_dir))?,
-        "notify_keyspace_events": extras.keyspace_events.to_string(),
-        "slowlog_log_slower_than": extras.slow_log.threshold_us,
-        "slowlog_max_len": extras.slow_log.entries_max,
-        "sentinel_port": extras.sentinel_port,
-        "redis_cluster_port": extras.redis_cluster_port,
-        "http_port": extras.http_port,
-        "http_hosts": extras.http_hosts,
-        "tls_cert_file": extras.tls.cert_file.as_deref().map(text).transpose()?,
-        "tls_key_file": extras.tls.key_file.as_deref().map(text).transpose()?,
-        "tls_ca_file": extras.tls.ca_file.as_deref().map(text).transpose()?,
-        "tls_mode": extras.tls.mode,
-        "tls_client_mode": extras.tls.client_mode,
+        "redirect": options.redirect,
+        "model_dir": text(&options.model_dir.clone().unwrap_or_else(default_model_dir))?,
+        "notify_keyspace_events": options.keyspace_events.to_string(),
+        "slowlog_log_slower_than": options.slow_log.threshold_us,
+        "slowlog_max_len": options.slow_log.entries_max,
+        "sentinel_port": options.sentinel_port,
+        "redis_cluster_port": options.redis_cluster_port,
+        "http_port": options.http_port,
+        "http_hosts": options.http_hosts,
+        "tls_cert_file": options.tls.cert_file.as_deref().map(text).transpose()?,
+        "tls_key_file": options.tls.key_file.as_deref().map(text).transpose()?,
+        "tls_ca_file": options.tls.ca_file.as_deref().map(text).transpose()?,
+        "tls_mode": options.tls.mode,
+        "tls_client_mode": options.tls.client_mode,
         "log_format": loaded.logs.format(),
         "log_level": loaded.logs.level(),
     });

@@ -1,7 +1,7 @@
 //! The settings of `serve` for its HTTP port.
 
 use clap::Args;
-use peerage_server::Extras;
+use peerage_server::NodeOptions;
 use serde::Deserialize;
 
 /// Given as flags, as variables or in the file.
@@ -23,11 +23,11 @@ impl HttpSettings {
     /// The names of these settings in the file.
     pub(super) const KEYS: [&str; 2] = ["http_port", "http_hosts"];
 
-    /// Sets in `extras` whatever was given.
-    pub(super) fn apply(&self, extras: &mut Extras) {
-        extras.http_port = self.http_port.or(extras.http_port);
+    /// Sets in `options` whatever was given.
+    pub(super) fn apply(&self, options: &mut NodeOptions) {
+        options.http_port = self.http_port.or(options.http_port);
         if let Some(hosts) = &self.http_hosts {
-            extras.http_hosts.clone_from(hosts);
+            options.http_hosts.clone_from(hosts);
         }
     }
 }

@@ -21,10 +21,10 @@ use std::sync::Arc;
 use clap::Args;
 use peerage_core::api::Mode;
 use peerage_core::cluster::message::CODE_REMOVED;
-use peerage_core::cluster::{LayoutAdviceExt, LayoutSitesExt, Phase, View};
+use peerage_core::cluster::{Phase, View};
 use peerage_core::config::{Config, Durability};
 use peerage_server as server;
-use peerage_server::{Extras, Node, NodeExt, NodeOptions, StartError, logging};
+use peerage_server::{Node, NodeOptions, StartError, logging};
 use tokio::sync::watch;
 
 use super::credentials::{secret, token};
@@ -75,15 +75,15 @@ impl Serve {
         process::show_logs("info", loaded.logs.format())?;
         logging::set_level(loaded.logs.level());
         variables::warn_of_unknown(grammar);
-        let options = credentials(&mut loaded)?;
+        read_credentials(&mut loaded)?;
         let runtime = process::runtime()?;
         runtime.block_on(async {
             // Install the handlers first, so that a signal during log replay is not lost.
             let mut signals = StopSignals::new()?;
             let mut reloader = Reloader::new(self.settings.clone(), &loaded)?;
-            let Loaded { config, mut extras, requested, .. } = loaded;
-            extras.page_bytes = self.collection_page_bytes.map(usize::from);
-            let node = start(config.clone(), options, extras).await?;
+            let Loaded { config, mut options, requested, .. } = loaded;
+            options.page_bytes = self.collection_page_bytes.map(usize::from);
+            let node = start(config.clone(), options).await?;
             logging::status(&start_line(&node, &config));
             if let Some(url) = node.http_url() {
                 logging::status(&format!("console, HTTP API and metrics at {url}"));
@@ -100,13 +100,11 @@ impl Serve {
     }
 }
 
-/// Reads the cluster secrets and the client tokens. A second secret goes into the extras.
-pub(super) fn credentials(loaded: &mut Loaded) -> Result<NodeOptions, Failure> {
-    let mut secrets = secret::load(&loaded.config)?.into_iter();
-    let secret = secrets.next();
-    loaded.extras.more_secrets = secrets.collect();
-    let tokens = token::load(&loaded.config)?.map(Arc::new);
-    Ok(NodeOptions { secret, tokens, ..NodeOptions::default() })
+/// Reads the cluster secrets and the client tokens into the options.
+pub(super) fn read_credentials(loaded: &mut Loaded) -> Result<(), Failure> {
+    loaded.options.secrets = secret::load(&loaded.config)?;
+    loaded.options.tokens = token::load(&loaded.config)?.map(Arc::new);
+    Ok(())
 }
 
 /// Converts a startup error, keeping its exit code.
@@ -115,9 +113,8 @@ pub(crate) fn start_failure(error: &StartError) -> Failure {
     if error.exit_code() == 2 { Failure::Usage(text) } else { Failure::Failed(text) }
 }
 
-async fn start(config: Config, options: NodeOptions, extras: Extras) -> Result<Node, Failure> {
-    let started =
-        tokio::task::spawn_blocking(move || Node::start_with(config, options, &extras)).await;
+async fn start(config: Config, options: NodeOptions) -> Result<Node, Failure> {
+    let started = tokio::task::spawn_blocking(move || Node::start(config, options)).await;
     started.expect("starting a node does not panic").map_err(|error| start_failure(&error))
 }
 
@@ -205,7 +202,7 @@ fn start_line(node: &Node, config: &Config) -> String {
 pub(crate) fn status_line(view: &Arc<View>) -> String {
     match (&view.phase, &view.layout) {
         (Phase::Unborn(remedy), Some(_)) => format!("wrong cluster: {remedy}"),
-        (Phase::Unborn(waits), None) => format!("waiting: {waits}"),
+        (Phase::Unborn(waits), None) | (Phase::Upgrading(waits), _) => format!("waiting: {waits}"),
         (Phase::Refused(why), _) if why.starts_with(CODE_REMOVED) => why.clone(),
         (Phase::Refused(why), _) => format!("refused: {why}"),
         (Phase::Member, None) => String::from("member, waiting for the layout"),

@@ -12,7 +12,7 @@ use clap::{Args, ValueEnum};
 use peerage_core::api::Mode;
 use peerage_core::config::Config;
 use peerage_core::limits::REPLICAS_MAX;
-use peerage_server::{Extras, may_belong_to};
+use peerage_server::{NodeOptions, may_belong_to};
 use serde::Deserialize;
 
 use super::cluster_settings::Requested;
@@ -93,19 +93,26 @@ impl ModeSettings {
     pub(super) fn apply(
         &self,
         config: &mut Config,
-        extras: &mut Extras,
+        options: &mut NodeOptions,
         requested: &Requested,
     ) -> Result<(), Failure> {
-        let peers = self.other_members(config).map_err(Failure::Usage)?;
+        let mut peers = self.members(config).map_err(Failure::Usage)?;
+        if let Some(index) = peers.iter().position(|it| config.node_id.as_deref() == Some(it.name))
+        {
+            peers.remove(index).apply_own_port(config, options).map_err(Failure::Usage)?;
+        }
+        if self.mode == Some(ModeWord::PrimarySecondary) && peers.len() >= REPLICAS_MAX.into() {
+            return Err(Failure::Usage(too_many_members()));
+        }
         self.check(requested).map_err(Failure::Usage)?;
         config.seeds.extend(peers.iter().map(|peer| peer.seed(config.host)));
         if let (Some(name), None) = (&config.node_id, &requested.data_dir) {
             config.data_dir = self.default_directory(config, name);
         }
-        extras.cluster.peer_names = peers.iter().map(|peer| peer.name.to_owned()).collect();
-        extras.cluster.mode = self.mode.map(ModeWord::mode);
-        extras.cluster.prefers_primary = self.primary.unwrap_or_default();
-        extras.redirect = self.redirect.unwrap_or_default();
+        options.cluster.peer_names = peers.iter().map(|peer| peer.name.to_owned()).collect();
+        options.cluster.mode = self.mode.map(ModeWord::mode);
+        options.cluster.prefers_primary = self.primary.unwrap_or_default();
+        options.redirect = self.redirect.unwrap_or_default();
         Ok(())
     }
 
@@ -145,7 +152,7 @@ impl ModeSettings {
     }
 
     /// The peers. The list may include this node, so that all members can share one list.
-    fn other_members(&self, config: &Config) -> Result<Vec<Peer<'_>>, String> {
+    fn members(&self, config: &Config) -> Result<Vec<Peer<'_>>, String> {
         let Some(entries) = &self.peers else { return Ok(Vec::new()) };
         let parsed = entries
             .iter()
@@ -172,12 +179,8 @@ impl ModeSettings {
                 ));
             } else if name != me && is_here {
                 return Err(format!("--peers gives {name} the address of this node, {me}"));
-            } else if name != me {
-                peers.push(peer);
             }
-        }
-        if self.mode == Some(ModeWord::PrimarySecondary) && peers.len() >= REPLICAS_MAX.into() {
-            return Err(too_many_members());
+            peers.push(peer);
         }
         Ok(peers)
     }
@@ -193,6 +196,22 @@ impl<'a> Peer<'a> {
         let is_valid = !name.is_empty() && host.map_or(!name.contains(':'), |it| !it.is_empty());
         let (port, cluster_port) = (port(client_port)?, port(cluster_port)?);
         (is_valid && port != cluster_port).then_some(Self { name, host, port, cluster_port })
+    }
+
+    /// Makes this node reachable at the cluster port of its own entry, where its peers will look.
+    fn apply_own_port(&self, config: &mut Config, options: &NodeOptions) -> Result<(), String> {
+        let (flag, port) = match options.advertise_cluster_port {
+            Some(port) => ("--advertise-cluster-port", port),
+            None => ("--cluster-port", *config.cluster_port.get_or_insert(self.cluster_port)),
+        };
+        if port == self.cluster_port {
+            return Ok(());
+        }
+        Err(format!(
+            "--peers gives this node, {}, the cluster port {}, but {flag} is {port}; make them \
+             equal",
+            self.name, self.cluster_port
+        ))
     }
 
     /// Its `HOST:CLUSTER_PORT`, as seen from a node that listens on `own`.
@@ -263,22 +282,34 @@ mod tests {
     #[test]
     fn peers_become_seeds_and_the_list_may_include_the_node_itself() {
         let peers = "node1:6379:7379,b:6380:7380,c@db.example:6379:7379,d@::1:1:2,e@[::1]:3:4";
-        let Loaded { config, extras, .. } =
+        let Loaded { config, options, .. } =
             load(&format!("{NODE_1} --peers {peers} --primary --redirect")).unwrap();
         assert_eq!(config.seeds, ["127.0.0.1:7380", "db.example:7379", "[::1]:2", "[::1]:4"]);
-        assert_eq!(extras.cluster.peer_names, ["b", "c", "d", "e"]);
-        assert_eq!(extras.cluster.mode, Some(Mode::PrimarySecondary));
-        assert!(extras.cluster.prefers_primary && extras.redirect);
+        assert_eq!(options.cluster.peer_names, ["b", "c", "d", "e"]);
+        assert_eq!(options.cluster.mode, Some(Mode::PrimarySecondary));
+        assert!(options.cluster.prefers_primary && options.redirect);
+    }
+
+    #[test]
+    fn a_node_takes_its_cluster_port_from_its_own_entry() {
+        let port = |flags: &str| {
+            let loaded = load(&format!("{NODE_1} --peers node1:6379:9,b:1:2 {flags}"));
+            loaded.map(|it| it.config.cluster_port).map_err(|failure| failure.code())
+        };
+        assert_eq!(port(""), Ok(Some(9)));
+        assert_eq!(port("--cluster-port 8 --advertise-cluster-port 9"), Ok(Some(8)));
+        assert_eq!(port("--cluster-port 8"), Err(2));
+        assert_eq!(port("--advertise-cluster-port 8"), Err(2));
     }
 
     #[test]
     fn peers_imply_the_mode_and_a_data_directory_of_the_nodes_own() {
         let loaded = load("--node-id a --peers b:1:2 --primary").unwrap();
-        assert_eq!(loaded.extras.cluster.mode, Some(Mode::PrimarySecondary));
+        assert_eq!(loaded.options.cluster.mode, Some(Mode::PrimarySecondary));
         assert_eq!(loaded.config.data_dir, Path::new("peerage-data-a"));
         let line = "--node-id a --peers b:1:2 --mode masterless --data-dir peerage-data";
         let loaded = load(line).unwrap();
-        assert_eq!(loaded.extras.cluster.mode, Some(Mode::Masterless));
+        assert_eq!(loaded.options.cluster.mode, Some(Mode::Masterless));
         assert_eq!(loaded.config.data_dir, Path::new("peerage-data"));
         assert_eq!(load("--node-id a").unwrap().config.data_dir, Path::new("peerage-data"));
     }
@@ -301,7 +332,7 @@ mod tests {
         std::fs::write(&file, text).unwrap();
         let loaded = load(&format!("--config {} --primary=false", file.path().display())).unwrap();
         assert_eq!(loaded.config.seeds, ["127.0.0.1:2"]);
-        assert!(loaded.extras.redirect && !loaded.extras.cluster.prefers_primary);
+        assert!(loaded.options.redirect && !loaded.options.cluster.prefers_primary);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The setting of `serve` for keyspace notifications. It has the name that it has in Redis.
 
 use clap::Args;
-use peerage_server::{EventFlags, Extras};
+use peerage_server::{EventFlags, NodeOptions};
 use serde::Deserialize;
 
 /// Given as a flag, as a variable or in the file.
@@ -18,8 +18,8 @@ impl NotificationSettings {
     /// The name of the setting in the file.
     pub(super) const KEY: &str = "notify_keyspace_events";
 
-    /// Sets in `extras` whatever was given.
-    pub(super) fn apply(&self, extras: &mut Extras) {
-        extras.keyspace_events = self.notify_keyspace_events.unwrap_or(extras.keyspace_events);
+    /// Sets in `options` whatever was given.
+    pub(super) fn apply(&self, options: &mut NodeOptions) {
+        options.keyspace_events = self.notify_keyspace_events.unwrap_or(options.keyspace_events);
     }
 }

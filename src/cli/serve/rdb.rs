@@ -2,7 +2,6 @@
 
 use std::io::Write;
 
-use peerage_client::ClientExt;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 

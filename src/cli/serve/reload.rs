@@ -7,7 +7,7 @@ use std::path::Path;
 
 use peerage_core::api::Tokens;
 use peerage_core::config::Config;
-use peerage_server::{Node, NodeExt, logging};
+use peerage_server::{Node, logging};
 use serde_json::{Map, Value};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

@@ -43,7 +43,7 @@ use clap::{Args, ValueEnum};
 use peerage_core::cluster::split_zone;
 use peerage_core::config::{Config, Durability};
 use peerage_core::limits;
-use peerage_server::Extras;
+use peerage_server::NodeOptions;
 
 use super::choices;
 use super::client_limits::ClientSettings;
@@ -174,7 +174,7 @@ pub(crate) struct Settings {
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
     pub(crate) config: Config,
-    pub(crate) extras: Extras,
+    pub(crate) options: NodeOptions,
     pub(crate) requested: Requested,
     pub(crate) modes: ModeSettings,
     pub(crate) logs: LogSettings,
@@ -194,7 +194,7 @@ pub(crate) enum DurabilityWord {
 impl Settings {
     /// Builds the node's configuration, reading the settings file if there is one.
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
-        let Loaded { config: base, mut extras, requested, modes, logs } = match &self.config {
+        let Loaded { config: base, mut options, requested, modes, logs } = match &self.config {
             None => Loaded::default(),
             Some(path) => parse_file(path, &read_file(path)?)?,
         };
@@ -202,13 +202,13 @@ impl Settings {
         if split_zone(&config.zone).1 != config.zone {
             return Err(Failure::Usage(String::from("a zone cannot contain the character U+001F")));
         }
-        self.cluster.apply(&mut extras)?;
-        self.search.apply(&mut extras);
-        self.http.apply(&mut extras);
-        self.slow_log.apply(&mut extras);
-        self.notifications.apply(&mut extras);
-        extras.tls = self.tls.over(extras.tls);
-        complete(&mut config, &mut extras)?;
+        self.cluster.apply(&mut options)?;
+        self.search.apply(&mut options);
+        self.http.apply(&mut options);
+        self.slow_log.apply(&mut options);
+        self.notifications.apply(&mut options);
+        options.tls = self.tls.over(options.tls);
+        complete(&mut config, &mut options)?;
         let logs = self.logs.over(&logs);
         let requested = Requested {
             replicas: self.replicas.or(requested.replicas),
@@ -219,8 +219,8 @@ impl Settings {
         };
         let modes = self.modes.over(modes);
         config.seeds = super::seeds::parse(&config.seeds).map_err(Failure::Usage)?;
-        modes.apply(&mut config, &mut extras, &requested)?;
-        Ok(Loaded { config, extras, requested, modes, logs })
+        modes.apply(&mut config, &mut options, &requested)?;
+        Ok(Loaded { config, options, requested, modes, logs })
     }
 
     /// The settings that SIGHUP reloads, each with whether a flag or a variable overrides the file.
@@ -276,15 +276,15 @@ impl DurabilityWord {
 }
 
 /// Adds what every node needs, also one of `dev`: the writer of RDB files, and paths without `~`.
-pub(crate) fn complete(config: &mut Config, extras: &mut Extras) -> Result<(), Failure> {
-    extras.rdb_writer = Some(super::rdb::write);
+pub(crate) fn complete(config: &mut Config, options: &mut NodeOptions) -> Result<(), Failure> {
+    options.rdb_writer = Some(super::rdb::write);
     let optional = [
         &mut config.cluster_secret_file,
         &mut config.tokens_file,
-        &mut extras.model_dir,
-        &mut extras.tls.cert_file,
-        &mut extras.tls.key_file,
-        &mut extras.tls.ca_file,
+        &mut options.model_dir,
+        &mut options.tls.cert_file,
+        &mut options.tls.key_file,
+        &mut options.tls.ca_file,
     ];
     for path in optional.into_iter().flatten().chain([&mut config.data_dir]) {
         *path = home::expand(path).map_err(Failure::Usage)?;
@@ -298,38 +298,58 @@ pub(crate) fn read_file(path: &Path) -> Result<String, Failure> {
 }
 
 pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
-    let text = &units::resolve(&choices::resolve(text)).map_err(|why| {
-        Failure::Usage(format!("{} is not a valid settings file: {why}", path.display()))
-    })?;
-    let bad = |error: toml::de::Error| {
-        let error = describe(error, text);
-        Failure::Usage(format!("{} is not a valid settings file: {error}", path.display()))
-    };
-    let mut extras = Extras::default();
-    toml::from_str::<ClusterSettings>(text).map_err(bad)?.apply(&mut extras)?;
-    toml::from_str::<SearchSettings>(text).map_err(bad)?.apply(&mut extras);
-    toml::from_str::<HttpSettings>(text).map_err(bad)?.apply(&mut extras);
-    toml::from_str::<SlowLogFlags>(text).map_err(bad)?.apply(&mut extras);
-    toml::from_str::<NotificationSettings>(text).map_err(bad)?.apply(&mut extras);
-    extras.tls = toml::from_str::<TlsSettings>(text).map_err(bad)?.over(extras.tls);
+    let text = &choices::resolve(text);
+    let invalid =
+        |why| Failure::Usage(format!("{} is not a valid settings file: {why}", path.display()));
+    let bad = |error| invalid(describe(error, text));
+    let mut options = NodeOptions::default();
+    toml::from_str::<ClusterSettings>(text).map_err(bad)?.apply(&mut options)?;
+    toml::from_str::<SearchSettings>(text).map_err(bad)?.apply(&mut options);
+    toml::from_str::<HttpSettings>(text).map_err(bad)?.apply(&mut options);
+    toml::from_str::<SlowLogFlags>(text).map_err(bad)?.apply(&mut options);
+    toml::from_str::<NotificationSettings>(text).map_err(bad)?.apply(&mut options);
+    options.tls = toml::from_str::<TlsSettings>(text).map_err(bad)?.over(options.tls);
     // `Config` refuses keys that it does not know. Only errors from the text have line numbers.
     let mut table: toml::Table = toml::from_str(text).map_err(bad)?;
-    let count = table.len();
-    let others: [&[&str]; 4] =
-        [&ClusterSettings::KEYS, &ModeSettings::KEYS, &HttpSettings::KEYS, &TlsSettings::KEYS];
-    table.retain(|key, _| !others.iter().any(|keys| keys.contains(&key)));
-    table.remove(SearchSettings::KEY);
-    table.remove(NotificationSettings::KEY);
-    table.retain(|key, _| !log_settings::KEYS.contains(&key));
-    table.retain(|key, _| !SlowLogFlags::KEYS.contains(&key));
-    let config = if table.len() == count { toml::from_str(text) } else { table.try_into() };
+    let written = table.clone();
+    units::resolve(&mut table).map_err(invalid)?;
+    table.retain(|key, _| !other_keys().any(|other| other == key));
+    let config = if table == written { toml::from_str(text) } else { table.try_into() };
     Ok(Loaded {
         config: config.map_err(bad)?,
-        extras,
+        options,
         requested: toml::from_str(text).map_err(bad)?,
         modes: toml::from_str(text).map_err(bad)?,
         logs: toml::from_str(text).map_err(bad)?,
     })
+}
+
+/// The keys of a settings file that are not fields of [`Config`].
+fn other_keys() -> impl Iterator<Item = &'static str> {
+    const KEYS: [&[&str]; 7] = [
+        &ClusterSettings::KEYS,
+        &ModeSettings::KEYS,
+        &HttpSettings::KEYS,
+        &TlsSettings::KEYS,
+        &log_settings::KEYS,
+        &SlowLogFlags::KEYS,
+        &[SearchSettings::KEY, NotificationSettings::KEY],
+    ];
+    KEYS.into_iter().flatten().copied()
+}
+
+/// Suggests the valid key that is nearest to an unknown one.
+fn suggestion(unknown: &str) -> String {
+    // Unlike TOML, JSON keeps the fields that are `None`.
+    let config = serde_json::to_value(Config::default()).unwrap_or_default();
+    let mut keys: Vec<&str> = other_keys().collect();
+    keys.extend(config.as_object().into_iter().flatten().map(|(key, _)| key.as_str()));
+    let unknown = unknown.to_ascii_lowercase();
+    let scored = keys.into_iter().map(|key| (strsim::jaro_winkler(&unknown, key), key));
+    match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
+        Some((similarity, key)) if similarity > 0.8 => format!("did you mean `{key}`?"),
+        Some(_) | None => String::from("`peerage serve --help` lists the settings"),
+    }
 }
 
 /// The error with its line number, its setting and advice. It quotes no line and no value, because
@@ -347,7 +367,12 @@ fn describe(mut error: toml::de::Error, text: &str) -> String {
     error.set_input(None);
     let message = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
     // Serde quotes the value that it has found, before what it expected.
-    match message.rsplit_once(", expected ").filter(|_| !message.contains(" field `")) {
+    match message.rsplit_once(", expected ") {
+        // Serde would list only the fields of `Config`.
+        Some((found, _)) if found.starts_with("unknown field `") => {
+            let unknown = found.split('`').nth(1).unwrap_or_default();
+            description.extend([found, "; ", &suggestion(unknown)]);
+        }
         Some((found, expected)) if found.contains(['"', '`']) => {
             description.extend(["invalid value, expected ", expected]);
         }
@@ -413,10 +438,10 @@ mod tests {
     #[test]
     fn the_file_holds_the_cluster_settings_too() {
         let text = "auto_join = false\nadvertise_port = 81\nbootstrap_expect = 3\nreplicas = 3\n";
-        let Loaded { mut extras, requested, .. } = parse_file(Path::new("f"), text).unwrap();
-        settings("--advertise-port 82 --replace").cluster.apply(&mut extras).unwrap();
-        assert_eq!((extras.advertise_port, extras.cluster.bootstrap_expect), (Some(82), Some(3)));
-        assert!(extras.cluster.replace && !extras.cluster.auto_join);
+        let Loaded { mut options, requested, .. } = parse_file(Path::new("f"), text).unwrap();
+        settings("--advertise-port 82 --replace").cluster.apply(&mut options).unwrap();
+        assert_eq!((options.advertise_port, options.cluster.bootstrap_expect), (Some(82), Some(3)));
+        assert!(options.cluster.replace && !options.cluster.auto_join);
         assert_eq!((requested.replicas, requested.partitions), (Some(3), None));
         assert!(file("replace = true\nprot = 1\n").unwrap_err().to_string().contains("prot"));
         assert!(file("bootstrap_expect = 0\n").is_err());
@@ -424,10 +449,10 @@ mod tests {
 
     #[test]
     fn a_site_comes_from_the_file_or_a_flag_and_has_a_plain_name() {
-        let Loaded { mut extras, .. } = parse_file(Path::new("f"), "site = \"eu\"\n").unwrap();
-        assert_eq!(extras.site.as_deref(), Some("eu"));
-        settings("--site us-1").cluster.apply(&mut extras).unwrap();
-        assert_eq!(extras.site.as_deref(), Some("us-1"));
+        let Loaded { mut options, .. } = parse_file(Path::new("f"), "site = \"eu\"\n").unwrap();
+        assert_eq!(options.site.as_deref(), Some("eu"));
+        settings("--site us-1").cluster.apply(&mut options).unwrap();
+        assert_eq!(options.site.as_deref(), Some("us-1"));
         for wrong in ["", "eu,us", "eu:3", ".eu", &"e".repeat(33)] {
             let failure = settings(&format!("--site={wrong}")).load().unwrap_err();
             assert_eq!(failure.code(), 2);
@@ -472,6 +497,21 @@ mod tests {
         assert_eq!(failure.code(), 2);
         assert!(failure.to_string().contains("prot"), "{failure}");
         assert!(file("port = 70000\n").unwrap_err().to_string().contains("port"));
+    }
+
+    #[test]
+    fn a_misspelt_setting_suggests_the_nearest_of_all_names() {
+        for (line, end) in [
+            ("memroy_bytes = '2GiB'", "`memory_bytes`?"),
+            ("data-dir = 'd'", "`data_dir`?"),
+            ("seed = ['a:1']", "`seeds`?"),
+            ("http_prot = 1", "`http_port`?"),
+            ("tls_cert = 'c'", "`tls_cert_file`?"),
+            ("xyzzy = 1", "lists the settings"),
+        ] {
+            let why = file(line).unwrap_err().to_string();
+            assert!(why.ends_with(end) && !why.contains("expected"), "{why}");
+        }
     }
 
     #[test]

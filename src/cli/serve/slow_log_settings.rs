@@ -1,7 +1,7 @@
 //! The settings of `serve` for its slow log. They have the names that they have in Redis.
 
 use clap::Args;
-use peerage_server::Extras;
+use peerage_server::NodeOptions;
 use serde::Deserialize;
 
 /// Given as flags, as variables or in the file.
@@ -20,9 +20,9 @@ impl SlowLogFlags {
     /// The names of these settings in the file.
     pub(super) const KEYS: [&str; 2] = ["slowlog_log_slower_than", "slowlog_max_len"];
 
-    /// Sets in `extras` whatever was given.
-    pub(super) fn apply(&self, extras: &mut Extras) {
-        let settings = &mut extras.slow_log;
+    /// Sets in `options` whatever was given.
+    pub(super) fn apply(&self, options: &mut NodeOptions) {
+        let settings = &mut options.slow_log;
         settings.threshold_us = self.slowlog_log_slower_than.unwrap_or(settings.threshold_us);
         settings.entries_max = self.slowlog_max_len.unwrap_or(settings.entries_max);
     }

@@ -2,11 +2,9 @@
 //!
 //! A plain number is in the unit of the setting's name: bytes, milliseconds or seconds.
 
-use std::collections::BTreeMap;
-
 use bytesize::ByteSize;
 use peerage_core::limits::TIMEOUT_MS_MAX;
-use toml::{Spanned, Value};
+use toml::{Table, Value};
 
 /// Parses a size into bytes. `kB`, `MB` and `GB` are powers of 1,000, `KiB`, `MiB` and `GiB` of
 /// 1,024.
@@ -27,6 +25,7 @@ pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
     if let Ok(ms) = text.trim().parse() {
         return Ok(ms);
     }
+    refuse_months(text)?;
     let time = humantime::parse_duration(text.trim()).map_err(|_unreadable| {
         String::from("expected a number of milliseconds, or a duration such as 500ms, 30s or 2min")
     })?;
@@ -37,9 +36,22 @@ pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
 
 /// Parses a duration into seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, &'static str> {
+    refuse_months(text)?;
     let time = humantime::parse_duration(text).ok().filter(|time| time.subsec_nanos() == 0);
     let seconds = text.parse().ok().or(time.map(|time| time.as_secs()));
     seconds.ok_or("expected whole seconds, such as 30, 30s or 2min")
+}
+
+/// `humantime` reads `2M` as two months, although it is more likely meant as two minutes.
+fn refuse_months(text: &str) -> Result<(), &'static str> {
+    let is_long =
+        |unit| matches!(unit, "M" | "month" | "months" | "y" | "yr" | "yrs" | "year" | "years");
+    if text.split(|it: char| !it.is_alphabetic()).any(is_long) {
+        return Err(
+            "months (M) and years are not accepted; write minutes as 2min, and days as 60d",
+        );
+    }
+    Ok(())
 }
 
 /// Parses the timeout of a request.
@@ -49,13 +61,10 @@ pub(crate) fn timeout_ms(text: &str) -> Result<u32, String> {
     ms.ok_or_else(|| format!("expected 1 to {TIMEOUT_MS_MAX} milliseconds"))
 }
 
-/// A settings file in which every size and duration is a plain number. Lines keep their numbers,
-/// and text that is not TOML is left to the parser of the settings to report.
-pub(crate) fn resolve(text: &str) -> Result<String, String> {
-    let table: BTreeMap<String, Spanned<Value>> = toml::from_str(text).unwrap_or_default();
-    let mut numbers = BTreeMap::new();
-    for (name, value) in &table {
-        let Value::String(written) = value.get_ref() else { continue };
+/// Turns every size and duration of a settings file into a plain number.
+pub(crate) fn resolve(table: &mut Table) -> Result<(), String> {
+    for (name, value) in table {
+        let Value::String(written) = value else { continue };
         let number = if name.ends_with("_bytes_per_s") {
             bytes_per_s(written)
         } else if name.contains("_bytes") {
@@ -66,13 +75,9 @@ pub(crate) fn resolve(text: &str) -> Result<String, String> {
             continue;
         };
         let number = number.map_err(|why| format!("{name} = {written:?}: {why}"))?;
-        numbers.insert(value.span().start, (value.span(), number));
+        *value = Value::try_from(number).map_err(|why| format!("{name}: {why}"))?;
     }
-    let mut text = text.to_owned();
-    for (span, number) in numbers.into_values().rev() {
-        text.replace_range(span, &number.to_string());
-    }
-    Ok(text)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -98,10 +103,22 @@ mod tests {
     }
 
     #[test]
+    fn months_and_years_are_refused() {
+        for text in ["2M", "1h 2M", "1 month", "1y"] {
+            assert!(milliseconds(text).unwrap_err().contains("months"), "{text}");
+            assert!(seconds(text).is_err(), "{text}");
+        }
+        assert_eq!(milliseconds("2m"), Ok(120_000));
+    }
+
+    #[test]
     fn a_file_keeps_everything_but_its_units() {
         let text = "zone = \"1s\"\nmemory_bytes = '1KiB' # small\nauth_ms = \"2s\"\nport = 1\n";
         let plain = "zone = \"1s\"\nmemory_bytes = 1024 # small\nauth_ms = 2000\nport = 1\n";
-        assert_eq!(resolve(text).unwrap(), plain);
-        assert!(resolve("auth_ms = \"soon\"").unwrap_err().starts_with("auth_ms = \"soon\": "));
+        let [mut text, plain, mut wrong] =
+            [text, plain, "auth_ms = \"soon\""].map(|it| toml::from_str::<Table>(it).unwrap());
+        resolve(&mut text).unwrap();
+        assert_eq!(text, plain);
+        assert!(resolve(&mut wrong).unwrap_err().starts_with("auth_ms = \"soon\": "));
     }
 }

@@ -1,7 +1,6 @@
 //! The scenarios of `simulations/`, built into the binary, and `sim list`.
 
 use std::io;
-use std::path::Path;
 
 use clap::Args;
 use peerage_sim::Scenario;
@@ -87,33 +86,21 @@ const FAULT_TESTS: &[(&str, &str)] = scenarios!["simulations/faults":
     "tracked_keys",
     "transactions_through_crashes",
     "ttl_with_a_slow_clock",
-    "upgrade_behind_a_partition",
     "wiped_disk",
     "write_during_a_purge",
     "zombies",
 ];
 
-/// The released name of each scenario that was renamed, and its present name.
-const RENAMED: &[(&str, &str)] = &[
-    ("another_end_through_a_stale_leader", "expire_through_a_stale_leader"),
-    ("bulk_over_several_groups", "batch_across_replica_sets"),
-    ("bulk_through_a_crash", "batch_through_a_crash"),
-    ("clients_that_cannot_be_trusted", "misbehaving_clients"),
-    ("directory_copied", "cloned_node"),
-    ("disk_emptied", "wiped_disk"),
-    ("value_that_ends", "ttl_with_a_slow_clock"),
-    ("write_while_the_old_value_goes", "write_during_a_purge"),
-];
-
-/// The text of the built-in scenario with this name, or that once had it. Releases kept all of
-/// them at `simulations/NAME.toml`, so that path is a name too.
+/// The text of the built-in scenario with this name.
 pub(super) fn text(name: &str) -> Option<&'static str> {
-    let path = Path::new(name);
-    let is_released_path = path.parent().is_some_and(|folder| folder.ends_with("simulations"));
-    let name =
-        if is_released_path { path.file_name()?.to_str()?.strip_suffix(".toml")? } else { name };
-    let name = RENAMED.iter().find(|(old, _)| *old == name).map_or(name, |(_, new)| new);
     TUTORIALS.iter().chain(FAULT_TESTS).find(|(known, _)| *known == name).map(|(_, text)| *text)
+}
+
+/// The built-in scenario whose name is spelled most like this one, unless none is similar.
+pub(super) fn nearest(name: &str) -> Option<&'static str> {
+    let names = TUTORIALS.iter().chain(FAULT_TESTS).map(|(known, _)| *known);
+    let (distance, nearest) = names.map(|known| (strsim::levenshtein(name, known), known)).min()?;
+    (distance <= name.len() / 2).then_some(nearest)
 }
 
 /// Arguments of `sim list`.
@@ -148,22 +135,14 @@ impl List {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     #[test]
-    fn every_released_name_still_loads() {
-        let names = concat!(
-            include_str!("../../../tests/fixtures/ba1197c/scenario_names.txt"),
-            include_str!("../../../tests/fixtures/afe88a1/scenario_names.txt"),
-            include_str!("../../../tests/fixtures/93ecfef/scenario_names.txt"),
-            include_str!("../../../tests/fixtures/7550ea5/scenario_names.txt")
-        );
-        assert_eq!(names.lines().count(), 44 + 55 + 56 + 64);
-        for name in names.lines() {
-            assert!(crate::cli::sim::source::load(Some(name.as_ref()), &[]).is_ok(), "{name}");
-            assert_eq!(text(&format!("./simulations/{name}.toml")), text(name));
-            assert_eq!(text(&format!("mine/{name}.toml")), None);
-        }
+    fn a_misspelled_name_has_a_nearest_scenario() {
+        assert_eq!(nearest("bulk_through_a_crash"), Some("batch_through_a_crash"));
+        assert_eq!(nearest("mine"), None);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::io;
 
 use clap::Args;
-use peerage_core::planted::AnyBug;
+use peerage_core::planted::Bug;
 use peerage_sim::{Area, CATALOGUE, Context, Kind};
 
 use crate::cli::failure::Failure;
@@ -38,7 +38,7 @@ impl ListFaults {
         let text = |words: &str| Cell::Text(String::from(words));
         if self.planted {
             let mut printer = Printer::new(format, &["name", "does"], io::stdout().lock());
-            for bug in AnyBug::all() {
+            for bug in Bug::ALL.iter().copied() {
                 printer.row(&[text(bug.name()), text(bug.about().trim())])?;
             }
             printer.end()?;

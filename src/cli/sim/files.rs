@@ -4,8 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use peerage_sim::ParseError;
-use peerage_sim::rehearsal::Rehearsal;
+use peerage_sim::{ParseError, Scenario};
 
 use super::builtin;
 use crate::cli::failure::Failure;
@@ -18,24 +17,24 @@ const ERRORS_MAX: usize = 50;
 const THREE_NODES: &str = "name = \"three nodes\"\nduration = \"1s\"\n";
 
 /// Reads a scenario with its traffic, of which `traffic` takes the place.
-pub(super) fn load(path: Option<&Path>, traffic: &[PathBuf]) -> Result<Rehearsal, Failure> {
+pub(super) fn load(path: Option<&Path>, traffic: &[PathBuf]) -> Result<Scenario, Failure> {
     let text = path.map_or_else(|| Ok(THREE_NODES.into()), scenario_text)?;
     let path = path.unwrap_or(Path::new(""));
-    let mut rehearsal = Rehearsal::from_toml(&text).map_err(|errors| invalid(path, &errors))?;
+    let mut scenario = Scenario::from_toml(&text).map_err(|errors| invalid(path, &errors))?;
     let beside = |name: &String| path.with_file_name("").join(name);
-    let named: Vec<PathBuf> = rehearsal.traffic.files.iter().map(beside).collect();
+    let named: Vec<PathBuf> = scenario.traffic.files.iter().map(beside).collect();
     let traffic = if traffic.is_empty() { named.as_slice() } else { traffic };
     if !traffic.is_empty() {
-        rehearsal.use_redis().map_err(|errors| invalid(path, &errors))?;
-        add_traffic(&mut rehearsal, traffic)?;
+        scenario.use_redis().map_err(|errors| invalid(path, &errors))?;
+        add_traffic(&mut scenario, traffic)?;
     }
-    if let Some(keys) = rehearsal.traffic.keys_file.as_ref().map(beside) {
-        rehearsal.add_keys(&traffic_text(&keys)?).map_err(|error| invalid(&keys, &[error]))?;
+    if let Some(keys) = scenario.traffic.keys_file.as_ref().map(beside) {
+        scenario.add_keys(&traffic_text(&keys)?).map_err(|error| invalid(&keys, &[error]))?;
     }
-    Ok(rehearsal)
+    Ok(scenario)
 }
 
-pub(super) fn add_traffic(rehearsal: &mut Rehearsal, paths: &[PathBuf]) -> Result<(), Failure> {
+pub(super) fn add_traffic(scenario: &mut Scenario, paths: &[PathBuf]) -> Result<(), Failure> {
     let mut texts = Vec::new();
     for path in paths {
         texts.push(traffic_text(path)?);
@@ -45,7 +44,7 @@ pub(super) fn add_traffic(rehearsal: &mut Rehearsal, paths: &[PathBuf]) -> Resul
             )));
         }
     }
-    rehearsal.add_traffic(&texts).map_err(|(file, errors)| invalid(&paths[file], &errors))
+    scenario.add_traffic(&texts).map_err(|(file, errors)| invalid(&paths[file], &errors))
 }
 
 fn traffic_text(path: &Path) -> Result<String, Failure> {
@@ -67,7 +66,11 @@ fn scenario_text(path: &Path) -> Result<String, Failure> {
         Ok(bytes) => decode(path, &bytes),
         Err(error) if path.is_file() => Err(unreadable(path, &error, "")),
         Err(error) => path.to_str().and_then(builtin::text).map(String::from).ok_or_else(|| {
-            unreadable(path, &error, "; `peerage sim list` shows the built-in scenarios")
+            let hint = match path.file_stem().and_then(|it| builtin::nearest(it.to_str()?)) {
+                Some(name) => format!("; did you mean the built-in scenario `{name}`?"),
+                None => "; `peerage sim list` shows the built-in scenarios".into(),
+            };
+            unreadable(path, &error, &hint)
         }),
     }
 }

@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use peerage_core::api::Mode;
-use peerage_core::cluster::LEVEL_MAX;
-use peerage_core::planted::{self, AnyBug};
-use peerage_sim::rehearsal::{Keep, Rehearsal};
-use peerage_sim::{OptionsDrawExt, OptionsExt, OptionsLevelExt, Outcome, Scenario, ScenarioExt};
+use peerage_core::planted::{self, Bug};
+use peerage_sim::rehearsal::Keep;
+use peerage_sim::{Outcome, Scenario};
 
 use super::files;
 use crate::cli::failure::Failure;
@@ -57,10 +56,6 @@ pub(super) struct SourceFlags {
     /// Spread every random scenario over two or three sites [default: as drawn from the seed]
     #[arg(long, conflicts_with_all = ["file", "mode"])]
     sites: bool,
-    /// Begin every random scenario at this feature level, or the lowest one that it can run at
-    #[arg(long, value_name = "N", conflicts_with_all = ["file", "traffic"])]
-    #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(LEVEL_MAX)))]
-    feature_level: Option<u8>,
 }
 
 /// The loaded scenario selection.
@@ -70,8 +65,9 @@ pub(super) struct Source {
     /// The arguments that reproduce this selection, with a leading space.
     words: String,
     path: PathBuf,
-    rehearsal: Option<Rehearsal>,
-    planted: Option<AnyBug>,
+    /// The scenario of the file, if there is one.
+    file: Option<Scenario>,
+    planted: Option<Bug>,
     /// The mode that random scenarios must have, and whether they must have conditional writes.
     forced: Option<(Mode, bool)>,
     forces_search: bool,
@@ -82,7 +78,6 @@ pub(super) struct Source {
     adds_cachers: bool,
     adds_consumers: bool,
     adds_sites: bool,
-    feature_level: Option<u8>,
 }
 
 /// The outcome of a completed run, or its panic message.
@@ -92,7 +87,7 @@ impl SourceFlags {
     /// Reads the scenario file, if one was given.
     pub(super) fn read(&self) -> Result<Source, Failure> {
         let planted = self.planted.as_deref().map(planted_bug).transpose()?;
-        let rehearsal =
+        let file =
             self.has_file().then(|| load(self.file.as_deref(), &self.traffic)).transpose()?;
         let mut words = String::new();
         if let Some(file) = &self.file {
@@ -106,9 +101,6 @@ impl SourceFlags {
         }
         if let Some(mode) = self.mode {
             words = format!("{words} --mode {}", mode.name());
-        }
-        if let Some(level) = self.feature_level {
-            words = format!("{words} --feature-level {level}");
         }
         let flags = [
             ("conditional", self.conditional),
@@ -130,7 +122,7 @@ impl SourceFlags {
         let source = Source {
             words,
             path: self.file.clone().unwrap_or_default(),
-            rehearsal,
+            file,
             planted,
             forced,
             forces_search,
@@ -141,7 +133,6 @@ impl SourceFlags {
             adds_cachers: self.evict,
             adds_consumers: self.feed,
             adds_sites: self.sites,
-            feature_level: self.feature_level,
         };
         if source.uses_redis() && source.scenario(None).options.has_random_clients() {
             let text = "random clients cannot be in a run with Redis commands; nothing was run";
@@ -159,7 +150,7 @@ impl SourceFlags {
 impl Source {
     /// The scenario with this seed; without one, with the seed of the file.
     pub(super) fn scenario(&self, seed: Option<u64>) -> Scenario {
-        let mut scenario = match (self.rehearsal.as_ref().map(|it| &it.scenario), seed) {
+        let mut scenario = match (&self.file, seed) {
             (Some(scenario), None) => scenario.clone(),
             (Some(scenario), Some(seed)) => {
                 let mut scenario = scenario.clone();
@@ -174,45 +165,37 @@ impl Source {
         if self.adds_sites {
             scenario.options.draw_sites();
         }
-        if let Some(level) = self.feature_level {
-            scenario.options.begin_at_level(level);
-        }
         scenario.options.search |= self.forces_search;
         if self.adds_transactions {
-            scenario.options.log.transactions = 3;
+            scenario.options.transactions = 3;
         }
         if self.adds_mergers {
-            scenario.options.extras_mut().mergers = 3;
+            scenario.options.mergers = 3;
         }
         if self.adds_cachers {
-            scenario.options.extras_mut().cachers = 3;
+            scenario.options.cachers = 3;
         }
         if self.adds_consumers {
-            scenario.options.extras_mut().consumers = 3;
+            scenario.options.consumers = 3;
         }
         if self.adds_races {
-            scenario.options.extras_mut().racers = 3;
+            scenario.options.racers = 3;
         }
         if self.adds_spanning {
-            scenario.options.extras_mut().spanning = 3;
+            scenario.options.spanning = 3;
         }
-        scenario.options.raise_level_to_fit();
-        if let Some(bug) = self.planted {
-            scenario.options.plant(bug);
-        }
+        scenario.options.planted = self.planted.or(scenario.options.planted);
         scenario
     }
 
     pub(super) fn uses_redis(&self) -> bool {
-        self.rehearsal.as_ref().is_some_and(Rehearsal::uses_redis)
+        self.file.as_ref().is_some_and(Scenario::uses_redis)
     }
 
     /// Runs one seed. A panic in the core is a failed assertion and ends only this run.
     pub(super) fn attempt(&self, seed: Option<u64>, keep: Keep<'_>) -> Result<Ending, Failure> {
         let scenario = self.scenario(seed);
-        let mut rehearsal = self.rehearsal.clone().unwrap_or_else(|| scenario.clone().into());
-        rehearsal.scenario = scenario;
-        match catch_unwind(AssertUnwindSafe(|| rehearsal.run(keep))) {
+        match catch_unwind(AssertUnwindSafe(|| scenario.run(keep))) {
             Ok(Ok(outcome)) => Ok(Ok(Box::new(outcome))),
             Ok(Err(error)) => Err(files::invalid(&self.path, &[error])),
             Err(panic) => Ok(Err(panic_text(panic.as_ref()))),
@@ -233,28 +216,28 @@ pub(super) fn panic_text(panic: &(dyn Any + Send)) -> String {
 }
 
 /// Reads a scenario file, reporting all of its errors at once.
-pub(super) fn load(path: Option<&Path>, traffic: &[PathBuf]) -> Result<Rehearsal, Failure> {
-    let rehearsal = files::load(path, traffic)?;
-    rehearsal.scenario.options.bug().map(available).transpose()?;
-    Ok(rehearsal)
+pub(super) fn load(path: Option<&Path>, traffic: &[PathBuf]) -> Result<Scenario, Failure> {
+    let scenario = files::load(path, traffic)?;
+    scenario.options.planted.map(available).transpose()?;
+    Ok(scenario)
 }
 
 fn mode(name: &str) -> Result<Mode, &'static str> {
     Mode::from_name(name).ok_or("the modes are masterless and primary-secondary")
 }
 
-fn planted_bug(name: &str) -> Result<AnyBug, Failure> {
-    let bug = AnyBug::from_name(name).ok_or_else(|| {
+fn planted_bug(name: &str) -> Result<Bug, Failure> {
+    let bug = Bug::from_name(name).ok_or_else(|| {
         Failure::Usage(format!(
             "unknown planted bug {name}; the known bugs are {}",
-            AnyBug::names().join(", ")
+            Bug::names().join(", ")
         ))
     })?;
     available(bug)
 }
 
 /// Fails unless this build has the `planted-bugs` feature; production builds omit that code.
-fn available(bug: AnyBug) -> Result<AnyBug, Failure> {
+fn available(bug: Bug) -> Result<Bug, Failure> {
     if planted::AVAILABLE {
         return Ok(bug);
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use clap::Args;
-use peerage_core::planted::{AVAILABLE, AnyBug};
+use peerage_core::planted::{AVAILABLE, Bug};
 use peerage_sim::strength::{self, Measured};
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +54,7 @@ pub(crate) struct Strength {
     enough: u64,
     /// Only this bug; may be repeated
     #[arg(long = "bug", value_name = "NAME", value_parser = bug)]
-    bugs: Vec<AnyBug>,
+    bugs: Vec<Bug>,
     /// Number of threads; one per core if omitted
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
@@ -79,7 +79,7 @@ struct State {
 struct Work<'a> {
     command: &'a Strength,
     state: State,
-    busy: BTreeSet<AnyBug>,
+    busy: BTreeSet<Bug>,
     /// Why the state could not be saved.
     failed: Option<Failure>,
 }
@@ -118,8 +118,8 @@ impl Strength {
         self.jobs.map_or_else(cores, usize::from)
     }
 
-    fn bugs(&self) -> Vec<AnyBug> {
-        if self.bugs.is_empty() { AnyBug::all().collect() } else { self.bugs.clone() }
+    fn bugs(&self) -> Vec<Bug> {
+        if self.bugs.is_empty() { Bug::ALL.to_vec() } else { self.bugs.clone() }
     }
 
     fn print(&self, state: &State) -> Result<(), Failure> {
@@ -157,7 +157,7 @@ fn measure(work: &Mutex<Work<'_>>) {
     loop {
         let Some((bug, so_far, end, enough)) = lock().take() else { return };
         let seeds = so_far.tried + 1..end;
-        let more = strength::measure_any(bug, seeds, enough - so_far.found);
+        let more = strength::measure(bug, seeds, enough - so_far.found);
         lock().put_back(bug, &more);
     }
 }
@@ -165,9 +165,9 @@ fn measure(work: &Mutex<Work<'_>>) {
 impl Work<'_> {
     /// Picks the next bug. Also returns its results so far, the end of its next seed range, and the
     /// number of detections required.
-    fn take(&mut self) -> Option<(AnyBug, Measured, u64, u64)> {
+    fn take(&mut self) -> Option<(Bug, Measured, u64, u64)> {
         let Strength { seeds, enough, .. } = *self.command;
-        let open = |bug: &AnyBug| {
+        let open = |bug: &Bug| {
             let measured = self.state.of(*bug);
             measured.tried < seeds && measured.found < enough && !self.busy.contains(bug)
         };
@@ -182,7 +182,7 @@ impl Work<'_> {
         Some((bug, measured, end, enough))
     }
 
-    fn put_back(&mut self, bug: AnyBug, more: &Measured) {
+    fn put_back(&mut self, bug: Bug, more: &Measured) {
         self.busy.remove(&bug);
         let measured = self.state.bugs.entry(String::from(bug.name())).or_default();
         measured.join(more);
@@ -200,7 +200,7 @@ impl State {
         Self { mix: strength::mix(), bugs: BTreeMap::new() }
     }
 
-    fn of(&self, bug: AnyBug) -> Measured {
+    fn of(&self, bug: Bug) -> Measured {
         self.bugs.get(bug.name()).cloned().unwrap_or_default()
     }
 }
@@ -230,24 +230,20 @@ fn save(path: &Path, state: &State) -> Result<(), Failure> {
     output_file::write(&host::system(), path, &STATE, Replace::OwnKindOnly, &text)
 }
 
-fn bug(name: &str) -> Result<AnyBug, String> {
-    AnyBug::from_name(name)
-        .ok_or_else(|| format!("no such bug; the known bugs are {}", AnyBug::names().join(", ")))
+fn bug(name: &str) -> Result<Bug, String> {
+    Bug::from_name(name)
+        .ok_or_else(|| format!("no such bug; the known bugs are {}", Bug::names().join(", ")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use peerage_core::planted::Bug;
-
-    const TORN_FILL: AnyBug = AnyBug::Public(Bug::TornFill);
-    const ACK_BEFORE_SYNC: AnyBug = AnyBug::Public(Bug::AckBeforeSync);
 
     fn command(path: &Path) -> Strength {
         Strength {
             seeds: 12,
             enough: 3,
-            bugs: vec![TORN_FILL, ACK_BEFORE_SYNC],
+            bugs: vec![Bug::TornFill, Bug::AckBeforeSync],
             jobs: Some(1),
             state: Some(path.to_owned()),
             output: None,
@@ -266,16 +262,16 @@ mod tests {
         let begin = |state| Work { command: &command, state, busy: BTreeSet::new(), failed: None };
         let mut work = begin(load(&path).unwrap());
         let (bug, _, end, _) = work.take().unwrap();
-        assert_eq!((bug, end), (TORN_FILL, 6));
+        assert_eq!((bug, end), (Bug::TornFill, 6));
         work.put_back(bug, &measured(5, 1));
         let mut work = begin(load(&path).unwrap());
         // The bug with the fewest seeds comes first, and only one thread gets it at a time.
-        assert_eq!(work.take().unwrap().0, ACK_BEFORE_SYNC);
+        assert_eq!(work.take().unwrap().0, Bug::AckBeforeSync);
         let (bug, so_far, end, enough) = work.take().unwrap();
-        assert_eq!((bug, so_far.tried, end, enough), (TORN_FILL, 5, 11, 3));
+        assert_eq!((bug, so_far.tried, end, enough), (Bug::TornFill, 5, 11, 3));
         assert!(work.take().is_none());
-        work.put_back(TORN_FILL, &measured(4, 2));
-        work.put_back(ACK_BEFORE_SYNC, &measured(12, 0));
+        work.put_back(Bug::TornFill, &measured(4, 2));
+        work.put_back(Bug::AckBeforeSync, &measured(12, 0));
         assert!(work.take().is_none(), "one was found often enough, the other has had its seeds");
     }
 
@@ -292,7 +288,7 @@ mod tests {
 
     #[test]
     fn an_unknown_bug_is_refused_with_the_names_of_all() {
-        assert_eq!(bug("torn-fill"), Ok(TORN_FILL));
+        assert_eq!(bug("torn-fill"), Ok(Bug::TornFill));
         assert!(bug("torn").unwrap_err().contains("torn-fill"));
     }
 }

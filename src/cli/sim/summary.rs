@@ -8,7 +8,7 @@ use indicatif::{HumanCount, HumanDuration};
 use peerage_core::marks::Marks;
 use peerage_core::ordering::CollectMap;
 use peerage_sim::report::verdict::{self, Class};
-use peerage_sim::{Account, OutcomeExt, Tally};
+use peerage_sim::{Account, Tally};
 use serde_json::json;
 
 use super::account;
@@ -91,7 +91,7 @@ impl Ran {
                 };
             }
         };
-        let account = outcome.account().clone();
+        let account = outcome.account.clone();
         Self {
             seed,
             bounds: super::verdict::small_bounds(&outcome),

@@ -8,7 +8,7 @@ use indicatif::HumanCount;
 use peerage_sim::rehearsal::Keep;
 use peerage_sim::rehearsal::summary::Summary;
 use peerage_sim::report::verdict::{self, Class};
-use peerage_sim::{OptionsExt, Outcome, OutcomeExt, Scenario, report};
+use peerage_sim::{Outcome, Scenario, report};
 use serde_json::json;
 
 use super::source::Source;
@@ -106,7 +106,7 @@ impl Reports {
 pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
     let seed = outcome.scenario.options.seed;
     let mut text = headline(&outcome.scenario, outcome.violations.is_empty());
-    let recorded = Scenario { steps: outcome.recorded.clone(), ..outcome.scenario.clone() };
+    let recorded = outcome.to_scenario();
     writeln!(
         text,
         "  {}, {} virtual s, {} events; {}, {}, {} acknowledged",
@@ -128,7 +128,7 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
             .expect("writing to a String cannot fail");
     }
     text.extend(verdict::lines(outcome).iter().flat_map(|line| ["  ", line, "\n"]));
-    text += &account::gaps(outcome.account());
+    text += &account::gaps(&outcome.account);
     text.extend(Summary::of(outcome).as_ref().map(clients::text));
     if !outcome.violations.is_empty() && !source.uses_redis() {
         let timeline = report::timeline(outcome, &source.command("run", seed));
@@ -173,7 +173,7 @@ pub(super) fn json(outcome: &Outcome) -> String {
         "operations": outcome.tally.operations,
         "acknowledged_writes": outcome.acknowledged,
         "contended_keys": outcome.contended,
-        "account": account::json(outcome.account()),
+        "account": account::json(&outcome.account),
         "excuses": verdict::excuses(outcome),
         "clients": Summary::of(outcome),
     });

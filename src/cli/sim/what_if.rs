@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::Args;
 use peerage_sim::ParseError;
-use peerage_sim::rehearsal::Rehearsal;
+use peerage_sim::Scenario;
 use peerage_sim::rehearsal::summary::span;
 use peerage_sim::rehearsal::what_if::{Case, Finding, Stop};
 use serde_json::json;
@@ -60,17 +60,16 @@ pub(super) struct WhatIf {
 
 impl WhatIf {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let mut rehearsal = source::load(Some(&self.file), &self.traffic)?;
-        rehearsal.use_redis().map_err(|errors| files::invalid(&self.file, &errors))?;
-        rehearsal.keep_only_workload();
-        let seed = self.seed.unwrap_or(rehearsal.scenario.options.seed);
-        rehearsal.scenario.options.seed = seed;
-        let during = self.during(&rehearsal.busy_us())?;
+        let mut scenario = source::load(Some(&self.file), &self.traffic)?;
+        scenario.use_redis().map_err(|errors| files::invalid(&self.file, &errors))?;
+        scenario.keep_only_workload();
+        let seed = self.seed.unwrap_or(scenario.options.seed);
+        scenario.options.seed = seed;
+        let during = self.during(&scenario.busy_us())?;
         let jobs = self.jobs.map_or_else(|| many::cores().min(4), usize::from);
-        let findings = try_all(&rehearsal, &rehearsal.cases(&during), jobs)
+        let findings = try_all(&scenario, &scenario.cases(&during), jobs)
             .map_err(|error| files::invalid(&self.file, &[error]))?;
-        let (name, held) =
-            (&rehearsal.scenario.name, findings.iter().all(|it| it.violations.is_empty()));
+        let (name, held) = (&scenario.name, findings.iter().all(|it| it.violations.is_empty()));
         print(&match self.output {
             Shape::Text => text(name, &during, &findings),
             Shape::Json => {
@@ -108,7 +107,7 @@ fn microseconds(text: &str) -> Result<u64, String> {
     us.ok_or_else(|| String::from("expected at most 1h"))
 }
 
-fn try_all(rehearsal: &Rehearsal, cases: &[Case], jobs: usize) -> Result<Vec<Finding>, ParseError> {
+fn try_all(scenario: &Scenario, cases: &[Case], jobs: usize) -> Result<Vec<Finding>, ParseError> {
     let progress = Progress::of("sim", "runs", Some(cases.len() as u64));
     let (next, results) =
         (AtomicUsize::new(0), cases.iter().map(|_| OnceLock::new()).collect::<Vec<_>>());
@@ -116,15 +115,16 @@ fn try_all(rehearsal: &Rehearsal, cases: &[Case], jobs: usize) -> Result<Vec<Fin
         while let Some((case, result)) =
             cases.iter().zip(&results).nth(next.fetch_add(1, Ordering::Relaxed))
         {
-            let ending = catch_unwind(AssertUnwindSafe(|| rehearsal.try_case(case)))
-                .unwrap_or_else(|panic| {
+            let ending = catch_unwind(AssertUnwindSafe(|| scenario.try_case(case))).unwrap_or_else(
+                |panic| {
                     let text = format!("the core panicked: {}", source::panic_text(panic.as_ref()));
                     Ok(Finding {
                         fault: case.name.clone(),
                         violations: vec![text],
                         ..Finding::default()
                     })
-                });
+                },
+            );
             if result.get_or_init(|| ending).is_err() {
                 return;
             }

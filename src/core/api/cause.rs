@@ -26,7 +26,7 @@ use crate::time::Hlc;
 /// between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
-    /// Not recorded: the record comes from an older release, or from no write.
+    /// Not recorded: the record was stored without a cause, or comes from no write.
     #[default]
     Unsaid,
     /// This replica coordinated (led) a client write.

@@ -41,7 +41,7 @@ pub(crate) struct KeyFilter {
 }
 
 /// One reply of the feed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeBatch {
     /// Inclusive slot ranges whose keys are sent again. They come before the items.
     pub(crate) resets: Vec<(u16, u16)>,

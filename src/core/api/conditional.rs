@@ -3,6 +3,10 @@
 //! A [`Command`] travels as [`Op::Conditional`](super::Op::Conditional) and is answered with the
 //! replies of plain operations: [`Reply::Written`](super::Reply::Written) if it took effect,
 //! [`Reply::Unchanged`](super::Reply::Unchanged) if its condition failed.
+//!
+//! The stored fingerprint of a request covers the encoding of every command that writes, except a
+//! transaction. So the variants of [`Command`] and [`Condition`], and the fields of those commands,
+//! keep their positions.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,7 +15,7 @@ use thiserror::Error;
 use super::collection::Kind;
 use super::transaction::Impact;
 use super::{
-    Broadcast, Changes, ConvergentWrite, Download, Expiry, Item, OnlyIf, SnapshotRequest,
+    Broadcast, Changes, ConvergentWrite, Download, Expiry, Item, OnlyIf, Rerun, SnapshotRequest,
     Transaction, Upload,
 };
 use crate::causality::NodeId;
@@ -20,7 +24,6 @@ use crate::hash::{BucketId, Key};
 /// How a cluster orders its writes. It is fixed when the cluster is created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Mode {
     /// Any replica accepts plain writes. Only conditional writes use the log.
     #[default]
@@ -34,7 +37,6 @@ pub enum Mode {
 /// With [`Request::previous`](super::Request::previous), `Set` and `Delete` return the old value in
 /// `Written::previous`, or in `Unchanged::shown` if the condition failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Command {
     /// `SET`, with `NX`, `XX` or `if_match`.
     Set {
@@ -126,8 +128,7 @@ pub enum Command {
     Transaction(Transaction),
     /// Notices for many shards, such as published messages. They use no log.
     Broadcast(Broadcast),
-    /// Like `Get`, but with the members of a large collection in place of its head. It needs
-    /// feature level 3, as such a collection does.
+    /// Like `Get`, but with the members of a large collection in place of its head.
     GetContents {
         /// The key.
         key: Key,
@@ -138,30 +139,27 @@ pub enum Command {
         /// The key.
         key: Key,
     },
-    /// Like `Get`, but with one part of a large collection in place of the winner's head. The
-    /// `context` of the answer is the next cursor, or empty at the end. It needs feature level 3.
+    /// Like `Get`, but with one part of a large collection in place of the winner's head. Answer:
+    /// [`Reply::Part`](super::Reply::Part).
     GetPart(Box<Download>),
-    /// Adds a part to a collection that replaces its key at the end. It needs feature level 3.
+    /// Adds a part to a collection that replaces its key at the end.
     SetPart(Box<Upload>),
-    /// What a command becomes in a convergent bucket. It uses no log, and needs feature level 3.
+    /// What a command becomes in a convergent bucket. It uses no log.
     Convergent(Box<ConvergentWrite>),
-    /// Reads the change feed. It uses no log, and needs feature level 3.
+    /// Reads the change feed. It uses no log.
     Changes(Box<Changes>),
-    /// Opens, reads or closes a snapshot. It needs feature level 4.
+    /// Opens, reads or closes a snapshot.
     Snapshot(Box<SnapshotRequest>),
     /// Like `GetContents`, for some members of a large convergent collection. It uses no log.
     GetMembers(Box<super::MemberRead>),
     /// `FLUSHDB` and `FLUSHALL`. Answer: [`Reply::Count`](super::Reply::Count).
-    #[doc(hidden)]
     Flush(Box<super::flush::Flush>),
-    /// Like `DeleteMany`, for a flush. It needs feature level 6.
-    #[doc(hidden)]
+    /// Like `DeleteMany`, for a flush.
     DeleteOld(Box<super::flush::DeleteOld>),
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Condition {
     /// Nothing.
     Always,
@@ -179,7 +177,6 @@ pub enum Condition {
 ///
 /// The messages about numbers and types are those of Redis.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Rejection {
     /// The stored value is not a 64-bit integer.
     #[error("value is not an integer or out of range")]
@@ -193,8 +190,7 @@ pub enum Rejection {
     /// The result is not finite.
     #[error("increment would produce NaN or Infinity")]
     NotFinite,
-    /// The keys of one command lie in several partitions, below feature level 5. Give them one
-    /// `{tag}`, or run `peerage cluster upgrade`.
+    /// The keys of one command must lie in one partition, but do not. Give them one `{tag}`.
     #[error(
         "the keys lie in different partitions, so they cannot be handled atomically; give them \
          one {{tag}}; nothing was applied. To use any keys together, keep them in one partition \
@@ -226,11 +222,13 @@ pub enum Rejection {
         /// What was refused.
         action: String,
     },
+    /// A script must run again in another way.
+    #[error("{0}; nothing was applied")]
+    Rerun(Rerun),
 }
 
 /// What a member of a primary-secondary cluster knows about the primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Replication {
     /// The number of the newest election that this node knows of. It only grows.
     pub term: u64,
@@ -242,7 +240,6 @@ pub struct Replication {
 
 /// How far a secondary is behind the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Lag {
     /// The secondary.
     pub node: NodeId,
@@ -460,7 +457,7 @@ impl Rejection {
             Self::SeveralPartitions => "several_partitions",
             Self::NotPrimary { .. } => "not_primary",
             Self::WrongType => "wrong_type",
-            Self::Aborted { .. } => "aborted",
+            Self::Aborted { .. } | Self::Rerun(_) => "aborted",
             Self::OutOfScope { .. } => "not_permitted",
         }
     }

@@ -11,8 +11,7 @@
 //!   linearizable and single-partition buckets.
 //!
 //! At `local`, a request sees every write that was acknowledged through its site before it began,
-//! whether or not either uses the consensus log. From feature level 4 on, these hold across sites
-//! too:
+//! whether or not either uses the consensus log. These hold across sites too:
 //!
 //! * **A delete stays.** While the log answers in time, the `DEL` of a counter or collection is
 //!   ordered with its other writes. In a cut it succeeds within the site. If the other side has a
@@ -32,22 +31,26 @@
 //! * Those at `local`, `sloppy` and `one` survive once they have crossed: normally after the
 //!   one-way delay, but not during a cut.
 
-use super::Level;
+use serde::{Deserialize, Serialize};
 
 /// Consistency level: which replicas must take part in a request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Consistency {
-    /// See [`Level::One`].
+    /// One replica.
     One,
-    /// See [`Level::Sloppy`].
+    /// Sloppy quorum. Like `quorum`, but a write also succeeds if at least one replica has it and
+    /// fallback nodes store hints for the replicas that did not acknowledge.
     Sloppy,
-    /// See [`Level::Quorum`].
+    /// A majority of the replica set.
     Quorum,
-    /// See [`Level::Strict`].
+    /// Like `quorum`, and a read makes its result durable on a majority before it replies.
     #[default]
     Strict,
-    /// See [`Level::All`].
+    /// Every replica.
     All,
     /// A majority of the replicas in the coordinator's site. Without sites, the same as `quorum`.
     Local,
@@ -71,19 +74,17 @@ impl Consistency {
         Self::Available,
     ];
 
-    /// Every level but `available`, because its length cannot change. See [`Self::VARIANTS`].
-    pub const ALL: [Self; 7] =
-        [Self::One, Self::Sloppy, Self::Quorum, Self::Strict, Self::All, Self::Local, Self::Each];
-
     /// The name that clients use.
     pub fn name(self) -> &'static str {
         match self {
+            Self::One => "one",
+            Self::Sloppy => "sloppy",
+            Self::Quorum => "quorum",
+            Self::Strict => "strict",
+            Self::All => "all",
             Self::Local => "local",
             Self::Each => "each",
             Self::Available => "available",
-            Self::One | Self::Sloppy | Self::Quorum | Self::Strict | Self::All => {
-                self.level().name()
-            }
         }
     }
 
@@ -95,29 +96,30 @@ impl Consistency {
     /// The level beside a number of replicas, if one is given. A number is exact, and counts the
     /// replicas of all sites.
     pub(crate) fn with_number(self, number: Option<u8>) -> Self {
-        if number.is_some() { self.level().into() } else { self }
+        if number.is_some() { self.basic() } else { self }
     }
 
     /// What the level means in a healthy cluster without sites.
-    pub fn level(self) -> Level {
+    #[must_use]
+    pub fn basic(self) -> Self {
         match self {
-            Self::One => Level::One,
-            Self::Sloppy | Self::Available => Level::Sloppy,
-            Self::Quorum | Self::Local | Self::Each => Level::Quorum,
-            Self::Strict => Level::Strict,
-            Self::All => Level::All,
+            Self::Available => Self::Sloppy,
+            Self::Local | Self::Each => Self::Quorum,
+            Self::One | Self::Sloppy | Self::Quorum | Self::Strict | Self::All => self,
         }
     }
-}
 
-impl From<Level> for Consistency {
-    fn from(level: Level) -> Self {
-        match level {
-            Level::One => Self::One,
-            Level::Sloppy => Self::Sloppy,
-            Level::Quorum => Self::Quorum,
-            Level::Strict => Self::Strict,
-            Level::All => Self::All,
+    /// How many of a key's `replicas` must take part, in a healthy cluster without sites.
+    pub fn required(self, replicas: usize) -> usize {
+        match self {
+            Self::One => 1,
+            Self::Sloppy
+            | Self::Quorum
+            | Self::Strict
+            | Self::Local
+            | Self::Each
+            | Self::Available => replicas / 2 + 1,
+            Self::All => replicas,
         }
     }
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hash::Token;
 
-/// The current or last conversion of a bucket. The layout holds it from feature level 4 on.
+/// The current or last conversion of a bucket. The layout holds it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Conversion {
     pub(crate) stage: Stage,

@@ -31,7 +31,7 @@ pub(crate) struct ScannedRange {
 
 /// What a run needs and its listing lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Gap {
+pub enum Gap {
     Count,
     /// Up to `count` matching keys from a token on. `usize::MAX` asks for all of them.
     Keys {

@@ -117,7 +117,7 @@ pub(super) fn default_timeout_ms(op: &Op) -> u32 {
 }
 
 /// Whether the timeout of a new request is a default that grows with the distance between sites.
-pub(crate) fn is_default_timeout(ms: u32) -> bool {
+fn is_default_timeout(ms: u32) -> bool {
     ms == READ_TIMEOUT_MS || ms == WRITE_TIMEOUT_MS
 }
 

@@ -1,4 +1,6 @@
 //! The replies that shards give each other, and that no client sees.
+//!
+//! [`AttemptId`] and [`KeyValue`] are stored types, as parts of intents.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,17 +8,23 @@ use serde::{Deserialize, Serialize};
 use super::collection::Kind;
 use super::collection::paged::PageRecords;
 use super::transaction::Arrival;
-use super::{Fault, Read, Reply, RequestId};
-use crate::causality::{Actor, Dot};
+use super::{Fault, Read, Reply, RequestId, Written};
+use crate::causality::{Actor, Dot, Entry};
 use crate::hash::{Key, PartitionId};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InternalReply {
     Step(Box<StepReply>),
     /// A script has used a key of another partition. These are all the keys that it is known to
     /// need.
     NeedsPartitions(Vec<Key>),
     Swept(Swept),
+    /// The write of one key of a convergent MULTI. A retry gets a plain `Written`, because its
+    /// leader no longer knows the old value.
+    BlockWritten {
+        written: Written,
+        block: Box<BlockWritten>,
+    },
     /// Whether a replica has applied an earlier attempt of a MULTI as a batch. This reply never
     /// leaves its shard.
     EarlierBatch {
@@ -32,8 +40,15 @@ pub enum InternalReply {
     Ack,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockWritten {
+    /// The value before the write.
+    pub(crate) found: Option<Entry>,
+    pub(crate) events: Vec<(PartitionId, Dot)>,
+}
+
 /// The result of one request of the garbage collector of pages.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Swept {
     /// Where the next sweep starts; `None` at the end of the directory.
     pub(crate) next: Option<Bytes>,
@@ -53,8 +68,8 @@ pub enum StepReply {
     Conflict,
     /// A watched key has changed. The attempt must be aborted.
     WatchFailed,
-    /// The client gets this reply, because of its request id. The attempt must be aborted.
-    FirstResult(Box<Reply>),
+    /// The client gets this stored reply, because of its request id. The attempt must be aborted.
+    FirstResult(#[serde(with = "super::reply::stored")] Box<Reply>),
     /// The decision, and after a commit the other partitions. A forgotten commit reads as an abort.
     Decided(Resolution, Vec<PartitionId>),
 }

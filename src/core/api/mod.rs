@@ -10,7 +10,6 @@
 pub mod access;
 pub(crate) mod audience;
 mod bucket;
-mod capability;
 mod cause;
 pub(crate) mod changes;
 pub mod collection;
@@ -24,6 +23,7 @@ mod expiry;
 mod fault;
 pub mod flush;
 pub(crate) mod internal;
+mod nesting;
 mod parts;
 pub(crate) mod redis_settings;
 mod reply;
@@ -42,13 +42,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::causality::{Dot, Entry, NodeId, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-pub(crate) use crate::legacy::fault::FaultReason;
-pub use crate::legacy::fault::Subcode;
 use crate::time::Hlc;
-pub use access::session::{IN_SESSION, Session, SessionExt};
+pub use access::session::{IN_SESSION, Session};
 pub use access::{
-    Access, AccessChange, AccessExt, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens,
-    TokensExt, is_name,
+    Access, AccessChange, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens, is_name,
 };
 pub use audience::Port;
 pub(crate) use bucket::functions_bucket;
@@ -58,8 +55,6 @@ pub use bucket::{
     BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, FUNCTIONS_BUCKET, Policy,
     databases, is_bucket_name,
 };
-pub use capability::Capability;
-pub(crate) use capability::needs_level;
 pub use cause::{Cause, Fate, Version};
 pub use changes::Changes;
 pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
@@ -67,39 +62,21 @@ pub use consistency::Consistency;
 pub use convergent::ConvergentWrite;
 pub use convergent::chunks::{CHUNK_BUCKET, MemberRead, chunk_of, chunk_owner};
 pub use convergent::spans::is_split;
-pub(crate) use deadline::is_default_timeout;
 pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
+pub use fault::rerun::Rerun;
+pub use fault::subcode::Subcode;
 pub use fault::{Fault, Outcome};
 pub(crate) use internal::InternalReply;
 pub use parts::{Download, STAGING_BUCKET, Upload};
 pub use reply::Reply;
+pub(crate) use reply::WriteResult;
 pub use request::id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};
 pub use request::{Request, Variation};
 pub use search::{Search, Searched};
 pub use snapshot::{CutQuestion, SnapshotRequest};
 pub(crate) use snapshot::{CutStep, SnapshotAction};
-pub use transaction::{Broadcast, BroadcastExt, Transaction};
+pub use transaction::{Broadcast, Transaction};
 pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
-
-/// Consistency level: how many replicas must take part, relative to the size of the replica set.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-#[serde(rename_all = "lowercase")]
-pub enum Level {
-    /// One replica.
-    One,
-    /// Sloppy quorum. Like `quorum`, but a write also succeeds if at least one replica has it and
-    /// fallback nodes store hints for the replicas that did not acknowledge.
-    Sloppy,
-    /// A majority of the replica set.
-    Quorum,
-    /// Like `quorum`, and a read makes its result durable on a majority before it replies.
-    #[default]
-    Strict,
-    /// Every replica.
-    All,
-}
 
 /// A client operation on a shard. Key and value sizes have already been checked against the limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,7 +161,8 @@ pub enum Op {
     },
     /// Creates a bucket or changes its policy. Reply: [`Reply::Defined`].
     Define(Box<BucketChange>),
-    /// A command that came with the log of each partition. Its variant names the reply.
+    /// A command of the consensus log, or of a feature such as the change feed. Its variant
+    /// names the reply.
     Conditional(Box<Command>),
     /// Searches a bucket, or manages its index. Reply: [`Reply::Searched`].
     Search(Box<Search>),
@@ -208,8 +186,6 @@ pub enum WriteContext {
     /// Every version that the leader holds.
     #[default]
     Known,
-    /// The same as `Known`. Only a peer of release 0.1.5 or earlier sends it.
-    Shown(Dot),
     /// A context token from a read, not yet verified. An empty token supersedes nothing.
     Token(Bytes),
 }
@@ -276,7 +252,7 @@ impl Read {
     }
 }
 
-/// The result of a write.
+/// The result of a write. A stored type: it is part of the results for retries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
     /// The dot assigned to the write.
@@ -505,35 +481,5 @@ impl Known {
             Self::NotApplied => "not_applied",
             Self::Unknown => "unknown",
         }
-    }
-}
-
-impl Level {
-    /// Every level, the weakest first.
-    pub const ALL: [Self; 5] = [Self::One, Self::Sloppy, Self::Quorum, Self::Strict, Self::All];
-
-    /// Number of replicas that must take part, out of a replica set of `row` nodes.
-    pub fn required(self, row: usize) -> usize {
-        match self {
-            Self::One => 1,
-            Self::Sloppy | Self::Quorum | Self::Strict => row / 2 + 1,
-            Self::All => row,
-        }
-    }
-
-    /// The name that clients use.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::One => "one",
-            Self::Sloppy => "sloppy",
-            Self::Quorum => "quorum",
-            Self::Strict => "strict",
-            Self::All => "all",
-        }
-    }
-
-    /// Parses a level name, ignoring case.
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
     }
 }

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The layout holds them from feature level 4 on. There `None` means the default, and in a change
-/// it keeps the current value.
+/// The layout holds them. There `None` means the default, and in a change it keeps the current
+/// value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RedisSettings {
     /// Whether nodes report a standalone Redis instead of a Redis Cluster.

@@ -10,7 +10,7 @@ const KEYS_PER_MS: usize = 10;
 const BYTES_PER_MS: usize = 1_024;
 /// The bytes of a large message that may be repeated in a millisecond.
 const REPEATED_BYTES_PER_MS: usize = 16 * 1024;
-/// The most commands of a transaction below feature level 5.
+/// The most commands of a transaction that is written as a batch.
 const BATCH_COMMANDS_MAX: usize = 100_000;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,7 +56,8 @@ impl Size {
         Self {
             keys: transaction.keys.len().saturating_sub(transaction.watched.len()),
             commands: transaction.statements.len(),
-            bytes: transaction.statements.iter().map(|it| it.frame.len()).sum(),
+            bytes: transaction.statements.iter().map(|it| it.frame.len()).sum::<usize>()
+                + transaction.relocated_bytes(),
         }
     }
 
@@ -86,7 +87,7 @@ impl Size {
         if self.is_large() { (self.bytes / REPEATED_BYTES_PER_MS) as u64 } else { 0 }
     }
 
-    /// Whether only the consensus logs can write it, and only from feature level 5 on.
+    /// Whether only the consensus logs can write it.
     #[inline]
     pub(crate) fn exceeds_batch(self) -> bool {
         self.keys > BATCH_KEYS_MAX

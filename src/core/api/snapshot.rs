@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Download;
 use super::collection::paged::PageId;
-use crate::api::Capability;
 use crate::hash::{BucketId, Key};
 
 /// A request that opens, reads or closes a snapshot.
@@ -17,7 +16,7 @@ pub struct SnapshotRequest {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SnapshotAction {
-    /// Answered with the id, as a count.
+    /// Answered with the id.
     Open {
         is_one_key: bool,
     },
@@ -33,11 +32,11 @@ pub(crate) enum SnapshotAction {
     Close {
         id: u64,
     },
-    /// Opens a snapshot of all buckets, as a part of a cut. It needs feature level 5.
+    /// Opens a snapshot of all buckets, as a part of a cut.
     Join {
         cut: u64,
     },
-    /// Reads one page of a collection as it is stored. It needs feature level 5.
+    /// Reads one page of a collection as it is stored.
     Page {
         id: u64,
         page: PageId,
@@ -51,14 +50,6 @@ impl SnapshotRequest {
             self.action,
             SnapshotAction::Open { is_one_key: true } | SnapshotAction::Part { .. }
         )
-    }
-
-    pub(crate) fn capability(&self) -> Capability {
-        if matches!(self.action, SnapshotAction::Join { .. } | SnapshotAction::Page { .. }) {
-            Capability::Cuts
-        } else {
-            Capability::Snapshots
-        }
     }
 }
 

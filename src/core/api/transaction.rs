@@ -1,8 +1,12 @@
 //! Transactions and broadcasts: the requests behind MULTI, scripts, hashes, sets and PUBLISH.
 //!
-//! Both are answered with [`Reply::Evaluated`](super::Reply::Evaluated).
+//! A transaction is answered with [`Reply::Evaluated`](super::Reply::Evaluated), and a broadcast
+//! with [`Reply::Answers`](super::Reply::Answers).
+//!
+//! [`Statement`], [`Wait`] and [`Arrival`] are stored types, as parts of results and of intents.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,13 +17,14 @@ use smallvec::SmallVec;
 use super::access::scope::AccessScope;
 use super::collection::Kind;
 use super::coverage::Coverage;
-use super::{Command, CutQuestion, Op, PlacedBucket, Read};
-use crate::causality::{ActorExt, Dot, NodeId};
+use super::value::ELEMENT_BYTES;
+use super::{Command, CutQuestion, Op, PlacedBucket, Read, Upload};
+use crate::causality::{Dot, NodeId};
 use crate::hash::{BucketId, Key};
 use crate::time::Hlc;
 
 /// Redis commands that run as one unit: a MULTI block, a script, or one command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Transaction {
     pub(crate) bucket: PlacedBucket,
@@ -36,18 +41,40 @@ pub struct Transaction {
     pub(crate) has_script: bool,
     /// The longest value that it may store.
     pub(crate) value_bytes_max: u64,
-    /// What its scripts are limited to. It needs feature level 3.
+    /// What its scripts are limited to.
     pub(crate) scope: Option<Box<AccessScope>>,
     /// Set for a single command that waits if it finds nothing. It is not sent to other nodes.
+    #[serde(skip)]
     pub(crate) wait: Option<Wait>,
     /// Set by the leader of the log: whether a run has asked for the keys of its bucket, and those
     /// keys for the current run. In a bucket of several partitions the coordinator lists them.
+    #[serde(skip)]
     pub(crate) needs_listing: bool,
+    #[serde(skip)]
     pub(crate) listing: Option<Arc<Listing>>,
-    /// Set once its scripts have asked for numbers of subscribers. It needs feature level 5.
+    /// Set once its scripts have asked for numbers of subscribers.
     pub(crate) receivers: Option<Box<Receivers>>,
-    /// Whether its result is to list what its scripts have called. It needs feature level 6.
+    /// Whether its result is to list what its scripts have called.
     pub(crate) is_traced: bool,
+    /// Set, in place of statements, for a write of a bucket's conversion.
+    pub(crate) relocation: Option<Box<Relocation>>,
+}
+
+/// A write of a bucket's conversion. Repeating it does no harm.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Relocation {
+    /// The epoch in which the stage of the conversion began.
+    pub(crate) epoch: u64,
+    pub(crate) action: RelocationAction,
+}
+
+/// What happens to the keys of the transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RelocationAction {
+    /// The type, the value and the expiry time of each.
+    Store(Vec<(Kind, Bytes, u64)>),
+    Upload(Box<Upload>),
+    Delete,
 }
 
 /// The subscribers of channels, which the coordinator has counted in so many rounds.
@@ -109,19 +136,12 @@ pub(crate) enum Impact {
     Adds,
 }
 
-/// Notices for many shards. Each shard answers each notice with a number or a set of names, and
-/// the result is an array of the sums and unions. Nothing is stored, and nothing is sent twice.
+/// Notices for many shards. Each shard answers each notice, and the answers are combined. Nothing
+/// is stored, and nothing is sent twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Broadcast {
     pub(crate) scope: Scope,
     pub(crate) notices: Vec<Notice>,
-}
-
-#[easy_ext::ext(BroadcastExt)]
-pub impl Broadcast {
-    fn of(scope: Scope, notices: Vec<Notice>) -> Self {
-        Self { scope, notices }
-    }
 }
 
 /// The shards that a broadcast reaches.
@@ -148,28 +168,26 @@ pub enum Notice {
     FlushScripts,
     /// Answer: the keys of this bucket that the shard stores.
     CountKeys(BucketId),
-    /// Answer: the subscribed channels that match a pattern, if there is one. Needs level 3.
+    /// Answer: the subscribed channels that match a pattern, if there is one.
     ListChannels(Option<Bytes>),
-    /// Answer: the subscribed patterns. Needs feature level 3.
+    /// Answer: the subscribed patterns.
     ListPatterns,
     /// Asks whether a bucket is empty in the layout of this epoch. It is the only notice of its
-    /// broadcast, and has several answers (`shard/features/admin/census.rs`). From feature level 3
-    /// on.
+    /// broadcast, and has several answers (`shard/features/admin/census.rs`).
     Census {
         bucket: BucketId,
         epoch: u64,
     },
     /// Answer: the keys of this bucket that have a TTL. It is never sent to another node.
     CountKeysWithTtl(BucketId),
-    /// Delivers a keyspace notification to those who may read the key that it is about. It needs
-    /// feature level 3.
+    /// Delivers a keyspace notification to those who may read the key that it is about.
     KeyEvent {
         about: (BucketId, Bytes),
         channel: Bytes,
         message: Bytes,
     },
     /// Answer: the filter of all subscriptions, on which this shard may rely for a while
-    /// (`shard/features/redis/leases.rs`). From feature level 5 on.
+    /// (`shard/features/redis/leases.rs`).
     LeaseFilter {
         node: NodeId,
         shard: u16,
@@ -179,23 +197,62 @@ pub enum Notice {
         node: NodeId,
         bits: Vec<u16>,
     },
-    /// Ends the lease on a copy of the functions (`shard/features/redis/functions.rs`). From
-    /// feature level 5 on.
+    /// Ends the lease on a copy of the functions (`shard/features/redis/functions.rs`).
     RevokeFunctions,
-    /// Answer: the subscriptions that a message would match. From feature level 5 on.
+    /// Answer: the subscriptions that a message would match.
     CountReceivers(Bytes),
-    /// Answer: the ids of snapshots. It is the only notice of its broadcast. From feature level 5.
+    /// Answer: the ids of snapshots. It is the only notice of its broadcast.
     Cut(CutQuestion),
     /// Waits until the shard can serve a tracking client. It is the only notice of its broadcast,
     /// and is never sent to another node.
     AwaitTracking,
 }
 
+/// The combined answers of some shards to one notice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Answer {
+    Sum(i64),
+    /// Distinct names, in ascending order.
+    Names(Vec<Bytes>),
+    /// The names take more bytes than a reply may have.
+    TooManyNames,
+    /// An encoded filter of subscriptions; `None` if a shard has not answered.
+    Filter(Option<Bytes>),
+    /// The snapshots for which a step of a cut has succeeded, and the shards' encoded reports for a
+    /// barrier.
+    Cut {
+        snapshots: BTreeSet<u64>,
+        reports: BTreeSet<Bytes>,
+    },
+}
+
+impl Answer {
+    /// Bytes of its names, filter or reports.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Sum(_) | Self::TooManyNames => 0,
+            Self::Names(names) => names.iter().map(|name| ELEMENT_BYTES + name.len()).sum(),
+            Self::Filter(filter) => filter.as_ref().map_or(0, Bytes::len),
+            Self::Cut { reports, .. } => reports.iter().map(Bytes::len).sum(),
+        }
+    }
+}
+
 impl Transaction {
     /// Whether it stands for several pipelined commands that share a commit. Its result is an
-    /// array, and if it is refused they are sent again separately. It needs feature level 4.
+    /// array, and if it is refused they are sent again separately.
     pub(crate) fn is_run(&self) -> bool {
         !self.is_block && self.statements.len() > 1
+    }
+
+    /// The statements that its stored fingerprint covers. A scope counts as one more.
+    pub(crate) fn fingerprinted_statements(&self) -> Cow<'_, [Statement]> {
+        let mut statements = Cow::from(&self.statements);
+        if let Some(scope) = &self.scope {
+            let encoded = postcard::to_stdvec(scope).expect("it is encoded into memory");
+            statements.to_mut().push(Statement::new([b"(scope)".as_slice(), &encoded].into_iter()));
+        }
+        statements
     }
 
     pub(crate) fn may_publish(&self) -> bool {
@@ -205,7 +262,17 @@ impl Transaction {
     /// Bytes of its commands and scripts.
     pub(crate) fn bytes(&self) -> usize {
         let bytes = |it: &Statement| it.frame.len() + it.script.as_ref().map_or(0, Bytes::len);
-        self.statements.iter().map(bytes).sum()
+        self.statements.iter().map(bytes).sum::<usize>() + self.relocated_bytes()
+    }
+
+    /// Bytes of the values of its relocation.
+    #[inline]
+    pub(crate) fn relocated_bytes(&self) -> usize {
+        match self.relocation.as_ref().map(|relocation| &relocation.action) {
+            None | Some(RelocationAction::Delete) => 0,
+            Some(RelocationAction::Store(values)) => values.iter().map(|it| it.1.len()).sum(),
+            Some(RelocationAction::Upload(part)) => part.payload.len(),
+        }
     }
 
     /// Whether its keys lie in more than one partition of a ring.
@@ -247,6 +314,10 @@ impl Statement {
 }
 
 impl Broadcast {
+    pub fn new(scope: Scope, notices: Vec<Notice>) -> Self {
+        Self { scope, notices }
+    }
+
     /// The broadcast that an operation asks for, if any.
     #[inline]
     pub(crate) fn of(op: &Op) -> Option<&Self> {

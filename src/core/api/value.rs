@@ -1,20 +1,20 @@
-//! The result of a command, independent of the version of the protocol.
-
-use std::cell::Cell;
+//! The result of a command, independent of the version of the Redis protocol.
+//!
+//! [`Value`] and [`Evaluated`] are stored types, as results for retries (`reply/stored.rs`). Their
+//! variants and fields keep their positions.
 
 use bytes::Bytes;
-use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::api::scored::Scored;
 use crate::api::transaction::{Statement, Wait};
-use crate::api::{Reply, Written};
+use crate::api::{Reply, Written, nesting};
 use crate::causality::Dot;
 use crate::hash::PartitionId;
 use crate::limits::SCRIPT_RESULT_DEPTH_MAX;
 
 /// The bytes that an element of a reply counts as, besides its own.
-pub(super) const ELEMENT_BYTES: usize = 16;
+pub(crate) const ELEMENT_BYTES: usize = 16;
 /// Deepest nesting that is decoded. Scripts make the deepest values, and EXEC and the types of
 /// RESP3 add a few levels.
 const DEPTH_MAX: usize = 2 * SCRIPT_RESULT_DEPTH_MAX;
@@ -37,11 +37,9 @@ pub(crate) enum Value {
     Pairs(#[serde(deserialize_with = "nested")] Vec<(Self, Self)>),
     /// The receivers of the published message with this index, which are counted after the commit.
     Receivers(usize),
-    /// A type that only RESP3 has, with the value that RESP2 shows instead. It needs feature
-    /// level 3 to be stored or sent to a peer.
+    /// A type that only RESP3 has, with the value that RESP2 shows instead.
     Typed(Type, #[serde(deserialize_with = "nested")] Box<Self>),
-    /// A map in RESP3, and an array of pairs in RESP2. It needs feature level 3, as do the commands
-    /// that return it.
+    /// A map in RESP3, and an array of pairs in RESP2.
     NestedMap(#[serde(deserialize_with = "nested")] Vec<(Self, Self)>),
     /// A blocking command has found nothing yet, and is to run again in this form. It is shown as
     /// a null array if its client does not wait any longer.
@@ -67,21 +65,8 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
-/// Decodes the contents of a value. Two bytes make a level, so without a bound a small frame could
-/// overflow the stack.
 fn nested<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
-    thread_local! {
-        /// Derived code cannot pass it on as a parameter. It is 0 between two decodings.
-        static DEPTH: Cell<usize> = const { Cell::new(0) };
-    }
-    let depth = DEPTH.get();
-    if depth == DEPTH_MAX {
-        return Err(D::Error::custom("a value is nested too deeply"));
-    }
-    DEPTH.set(depth + 1);
-    let contents = T::deserialize(deserializer);
-    DEPTH.set(depth);
-    contents
+    nesting::within::<DEPTH_MAX, D, T>(deserializer)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +78,7 @@ pub(crate) enum Type {
     Verbatim([u8; 3]),
 }
 
-/// What a transaction or a broadcast returns.
+/// What a transaction returns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evaluated {
     pub(crate) value: Value,
@@ -132,32 +117,6 @@ impl Value {
 
     pub(crate) fn typed(kind: Type, plain: Self) -> Self {
         Self::Typed(kind, Box::new(plain))
-    }
-
-    /// Replaces the types that only RESP3 has, which nodes below feature level 3 cannot decode.
-    pub(crate) fn remove_types(&mut self) {
-        match self {
-            Self::Typed(_, plain) => *self = std::mem::replace(plain, Self::Null),
-            Self::Scored(scored) => {
-                *self = scored.expanded();
-                self.remove_types();
-            }
-            Self::Array(items) | Self::Set(items) => items.iter_mut().for_each(Self::remove_types),
-            Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
-                pairs
-                    .iter_mut()
-                    .flat_map(|(name, value)| [name, value])
-                    .for_each(Self::remove_types);
-            }
-            Self::Null
-            | Self::NullArray
-            | Self::Blocked(..)
-            | Self::Integer(_)
-            | Self::Receivers(_)
-            | Self::Bulk(_)
-            | Self::Simple(_)
-            | Self::Error(_) => {}
-        }
     }
 
     /// Visits each of its bulk strings.
@@ -249,19 +208,6 @@ impl Evaluated {
             previous: None,
         });
         Reply::Evaluated { result: Box::new(self), written }
-    }
-
-    /// What a broadcast returned for each notice.
-    pub(crate) fn answers(&self) -> &[Value] {
-        if let Value::Array(answers) = &self.value { answers } else { &[] }
-    }
-
-    /// The sums that a broadcast returned, one for each notice.
-    pub fn sums(&self) -> Vec<i64> {
-        self.answers()
-            .iter()
-            .map(|item| if let Value::Integer(sum) = item { *sum } else { 0 })
-            .collect()
     }
 
     /// Fills in the receivers of the published messages, as far as they are known.

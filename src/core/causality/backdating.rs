@@ -10,7 +10,6 @@
 
 use super::{Dot, Entry, Object};
 use crate::bounds::Bound;
-use crate::causality::ActorExt;
 use crate::time::Hlc;
 
 /// The counter of a backdated timestamp.

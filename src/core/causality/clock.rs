@@ -11,7 +11,6 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::{Actor, Dot, VersionVector};
-use crate::causality::ActorExt;
 use crate::hash::Fingerprint;
 use crate::planted::{Bug, planted};
 use crate::prefetch;

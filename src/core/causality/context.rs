@@ -13,7 +13,7 @@
 //!
 //! An entry covers all earlier writes of its actor, which is too much for a client that has seen
 //! only some siblings. So entries with the sequence number 0 may follow, whose first eight bytes
-//! are read in pairs. Releases up to 0.1.3 skip such entries, so they need no feature level.
+//! are read in pairs.
 //!
 //! | pair | meaning |
 //! | --- | --- |

@@ -11,8 +11,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ActorExt, Entry, PartitionClock, written_ms};
-use crate::planted::{ExtraBug, planted};
+use super::{Entry, PartitionClock, written_ms};
+use crate::planted::{Bug, planted};
 use crate::time::Hlc;
 
 /// What a quorum of one partition's replicas knew at some moment.
@@ -47,10 +47,10 @@ impl Cutoff {
         if self.events.contains(entry.dot) {
             return false;
         }
-        if planted(ExtraBug::FlushSparesChangedValue) {
+        if planted(Bug::FlushSparesChangedValue) {
             return true;
         }
-        if planted(ExtraBug::FlushDeletesLaterSet) {
+        if planted(Bug::FlushDeletesLaterSet) {
             return false;
         }
         if entry.tag != 0 || entry.hlc <= self.time {

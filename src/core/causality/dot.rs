@@ -6,7 +6,6 @@
 
 use std::{fmt, mem};
 
-use crate::encoding::Hex;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -74,12 +73,9 @@ impl Actor {
     pub(crate) fn of_log(generation: u32) -> Self {
         Self::new(NodeTag(0), generation)
     }
-}
 
-#[easy_ext::ext(ActorExt)]
-pub impl Actor {
     /// Whether this is the actor of a Paxos log.
-    fn is_log(&self) -> bool {
+    pub fn is_log(&self) -> bool {
         self.tag() == NodeTag(0) && self.epoch() > 0
     }
 }
@@ -188,7 +184,7 @@ impl FromIterator<Dot> for VersionVector {
 /// All 32 hexadecimal digits.
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&Hex(&self.0), f)
+        f.write_str(&hex::encode(self.0))
     }
 }
 

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Dot, PartitionClock, VersionVector};
-use crate::causality::ActorExt;
 use crate::limits::RETRY_MARKERS_MAX;
 use crate::planted::{Bug, planted};
 use crate::time::Hlc;
@@ -98,11 +97,6 @@ impl Entry {
         if self.rid == 0 { (actor.0 ^ seq.rotate_left(32)).max(1) } else { self.rid }
     }
 
-    #[doc(hidden)]
-    pub fn mark(&self) -> u64 {
-        self.fingerprint()
-    }
-
     /// Whether both are the same value: attempts of one request, or copies that differ in expiry.
     pub(super) fn is_copy_of(&self, other: &Self) -> bool {
         self.is_attempt_of(other.fingerprint(), &other.payload)
@@ -114,23 +108,20 @@ impl Entry {
     fn is_attempt_of(&self, rid: u64, payload: &Bytes) -> bool {
         rid != 0 && self.rid == rid && self.payload == *payload
     }
-}
 
-#[easy_ext::ext(EntryExt)]
-pub impl Entry {
     /// Whether this is an overwrite that hides `other` at all times (`overwrite.rs`).
-    fn overwrites(&self, other: &Self) -> bool {
+    pub fn overwrites(&self, other: &Self) -> bool {
         other.dot.actor.is_log() && self.outlasts(other)
     }
 
     /// Whether this entry is an overwrite whose expiry also removes `other`.
-    fn outlasts(&self, other: &Self) -> bool {
+    pub fn outlasts(&self, other: &Self) -> bool {
         self.rank() > other.rank() && self.overwrite().applies(self, other)
     }
 
     /// Whether this entry is a renewal: a copy with a new expiry, which is removed together with
     /// the original value (`renewal.rs`).
-    fn is_renewal(&self) -> bool {
+    pub fn is_renewal(&self) -> bool {
         self.origin().is_some()
     }
 }
@@ -174,11 +165,6 @@ impl Object {
     /// Whether any sibling has an expiry.
     pub fn has_expiry(&self) -> bool {
         self.entries.iter().any(|entry| entry.expiry_ms != 0)
-    }
-
-    #[doc(hidden)]
-    pub fn ends(&self) -> bool {
-        self.has_expiry()
     }
 
     /// The dots of the siblings, in order.

@@ -10,20 +10,26 @@
 
 use bytes::Bytes;
 
-use super::{ActorExt, Entry, Object};
-use crate::planted::{ExtraBug, planted};
+use super::{Entry, Object};
+use crate::hash::Key;
+use crate::planted::{Bug, planted};
 
 /// The losers that expire with a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overwrite {
     None,
-    /// Only losers that the consensus log has written. Feature levels 3 and 4 support no wider
-    /// kind.
+    /// Only losers that the consensus log has written. Stored values may have this kind, but no
+    /// write sets it.
     LogValues,
     AllValues,
 }
 
 impl Overwrite {
+    /// The losers that expire with a plain write of a key, unless it keeps them.
+    pub(crate) fn of_plain_write(key: &Key) -> Self {
+        if key.bucket.is_internal() { Self::None } else { Self::AllValues }
+    }
+
     /// The first byte of a `path`.
     pub(super) fn encoded(self) -> &'static [u8] {
         match self {
@@ -44,7 +50,7 @@ impl Overwrite {
             winner.payload.is_empty() != loser.payload.is_empty()
                 && winner.name().is_some_and(|name| loser.name() == Some(name))
         };
-        if planted(ExtraBug::LoserOutlivesExpiry) {
+        if planted(Bug::LoserOutlivesExpiry) {
             return false;
         }
         self == Self::AllValues && !loser.is_part() && !winner.is_copy_of(loser) && !has_same_name()
@@ -68,7 +74,7 @@ impl Entry {
 
     /// Makes this an overwrite, if it has an expiry.
     pub(crate) fn mark_as(&mut self, overwrite: Overwrite) {
-        if planted(ExtraBug::LogLoserOutlivesExpiry) {
+        if planted(Bug::LogLoserOutlivesExpiry) {
             return;
         }
         if self.expiry_ms != 0 && overwrite != Overwrite::None {

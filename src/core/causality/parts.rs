@@ -20,7 +20,7 @@
 use bytes::Bytes;
 
 use super::renewal::encode_dot;
-use super::{Dot, Entry, EntryExt, Object, PART_TAG_MIN, lasts_until_ms};
+use super::{Dot, Entry, Object, PART_TAG_MIN, lasts_until_ms};
 
 pub(crate) const EXPIRY_TAG: u8 = PART_TAG_MIN + 4;
 pub(crate) const RESET_TAG: u8 = PART_TAG_MIN + 5;

@@ -11,7 +11,7 @@
 //! So an extension that a purge may miss names no origin, and outlives a concurrent delete.
 
 use super::{Actor, Dot, Entry, Object};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 impl Entry {
     /// If this entry is a renewal, the dot under which its value was first written.
@@ -46,7 +46,7 @@ impl Object {
     /// sibling has expired: a leader with a slower clock may renew that sibling, and each renewal
     /// would remove the other.
     pub(crate) fn origin_for(&self, renewed: &Entry) -> Option<Dot> {
-        if planted(ExtraBug::RenewalRevives) {
+        if planted(Bug::RenewalRevives) {
             return None;
         }
         (self.winner()?.hlc == renewed.hlc).then(|| renewed.origin().unwrap_or(renewed.dot))

@@ -33,10 +33,10 @@
 //! A DELETE without a context at level `all` needs no marker: it reads every replica that answers
 //! in time, and is refused while one is down.
 
-use super::{Actor, ActorExt, Dot, Dots, EXPIRY_TAG, Entry, Object, VersionVector};
+use super::{Actor, Dot, Dots, EXPIRY_TAG, Entry, Object, VersionVector};
 use crate::bounds::Bound;
 use crate::hash::fold;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 /// Sequence numbers that no real actor will ever reach.
 const RETRIED: u64 = 0xffff_ffff_0000_0001;
@@ -50,22 +50,12 @@ impl Actor {
     pub fn of_attempts(rid: u64, payload: &[u8]) -> Self {
         Self(fold(crc32c::crc32c(payload).into(), rid))
     }
-
-    #[doc(hidden)]
-    pub fn of_tries(rid: u64, payload: &[u8]) -> Self {
-        Self::of_attempts(rid, payload)
-    }
 }
 
 impl Dot {
     /// Whether this dot is a retry marker, or marks a round of the log, instead of being an event.
     pub fn is_retry_marker(self) -> bool {
         (RETRIED..=super::rounds::LAST).contains(&self.seq)
-    }
-
-    #[doc(hidden)]
-    pub fn is_note(self) -> bool {
-        self.is_retry_marker()
     }
 }
 
@@ -100,19 +90,9 @@ impl VersionVector {
         self.iter().map(|(actor, seq)| Dot { actor, seq }).filter(|dot| dot.is_retry_marker())
     }
 
-    #[doc(hidden)]
-    pub fn notes(&self) -> impl Iterator<Item = Dot> + '_ {
-        self.retry_markers()
-    }
-
     /// Whether there are retry markers. There rarely are, which saves computing names.
     pub fn has_retry_markers(&self) -> bool {
         self.retry_markers().next().is_some()
-    }
-
-    #[doc(hidden)]
-    pub fn has_notes(&self) -> bool {
-        self.has_retry_markers()
     }
 
     /// Removes the retry markers for which `goes` is true.
@@ -121,11 +101,6 @@ impl VersionVector {
             let dot = Dot { actor, seq };
             !(dot.is_retry_marker() && goes(dot))
         });
-    }
-
-    #[doc(hidden)]
-    pub fn drop_notes(&mut self, goes: impl Fn(Dot) -> bool) {
-        self.drop_retry_markers(goes);
     }
 
     /// Adds a retry marker for `name`, unless the marker limit is reached.
@@ -142,11 +117,6 @@ impl VersionVector {
 
     pub(crate) fn has_room_for_marker(&self) -> bool {
         self.retry_markers().count() < Bound::RetryMarkers.count()
-    }
-
-    #[doc(hidden)]
-    pub fn note_retry(&mut self, name: Actor) {
-        self.add_retry_marker(name);
     }
 
     /// Whether any marker names a request, and not a round.
@@ -180,7 +150,7 @@ impl Object {
     /// Whether `attempt`, a sibling of `other`, is left over from a request that this object has
     /// replaced.
     pub(crate) fn outdates(&self, attempt: &Entry, other: &Self) -> bool {
-        if planted(ExtraBug::FirstAttemptSurvives) {
+        if planted(Bug::FirstAttemptSurvives) {
             return false;
         }
         // The log and a change of expiry keep the timestamp of what they replace.
@@ -250,11 +220,6 @@ impl Object {
         }
         let gone = self.entries.extract_if(.., |entry| self.ctx.deletes(entry));
         gone.map(|entry| entry.dot).collect()
-    }
-
-    #[doc(hidden)]
-    pub fn delete_tries(&mut self, seen: impl Fn(&Entry) -> bool, token: &VersionVector) -> Dots {
-        self.delete_attempts(seen, token)
     }
 }
 

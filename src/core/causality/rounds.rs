@@ -27,7 +27,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::retry::DELETED;
-use super::{Actor, ActorExt, Dot, Entry, Object, VersionVector};
+use super::{Actor, Dot, Entry, Object, VersionVector};
 
 /// The low bits of a [`RoundId`], which hold a serial number. Rounds that differ in the other bits
 /// are not compared.
@@ -95,11 +95,10 @@ impl Entry {
         (id != 0 && self.dot.actor.is_log()).then_some(RoundId(id))
     }
 
-    /// [`Entry::leave_out_value`], which changes the request id. With `keeps_round`, which needs
-    /// feature level 5, the round moves out of that field first.
-    pub(crate) fn shorten(&mut self, keeps_round: bool) {
-        if keeps_round
-            && !self.is_part()
+    /// [`Entry::leave_out_value`], which changes the request id, so the round moves out of that
+    /// field first.
+    pub(crate) fn shorten(&mut self) {
+        if !self.is_part()
             && let Some(round) = self.round()
         {
             self.set_round(round);
@@ -107,11 +106,11 @@ impl Entry {
         self.leave_out_value();
     }
 
-    /// [`Entry::shorten`] at feature level 5, for a payload of which only the CRC-32C is known.
+    /// [`Entry::shorten`] for a payload of which only the CRC-32C is known.
     pub(crate) fn shorten_unread(&mut self, crc: u32) {
         // The CRC of no bytes is 0, so this leaves the request id as it is.
         self.payload.clear();
-        self.shorten(true);
+        self.shorten();
         if self.rid != 0 {
             self.rid = crate::hash::fold(crc.into(), self.rid);
         }
@@ -220,7 +219,8 @@ mod tests {
     fn a_copy_without_its_value_is_deleted_with_its_round() {
         for keeps_round in [false, true] {
             let mut short = value(1, 0, round(1, 5));
-            short.entries[0].shorten(keeps_round);
+            let shorten = if keeps_round { Entry::shorten } else { Entry::leave_out_value };
+            shorten(&mut short.entries[0]);
             assert_eq!(short.entries[0].path.is_empty(), !keeps_round);
             assert_eq!(merge(&short, &deleted(round(1, 5))).entries.is_empty(), keeps_round);
         }

@@ -107,11 +107,6 @@ impl SessionToken {
         entries.map(|(_, _, above)| 1 + above.len()).sum::<usize>() > SESSION_ENTRIES_MAX
     }
 
-    #[doc(hidden)]
-    pub fn is_overgrown(&self) -> bool {
-        self.is_too_large()
-    }
-
     /// The part needed by a request for the key at ring token `place`; `None` if the request has no
     /// key.
     pub fn part(&self, place: Option<Token>) -> SessionPart {
@@ -131,11 +126,6 @@ impl SessionToken {
         if !events.is_empty() {
             self.seen.entry(partition).or_default().join(&events);
         }
-    }
-
-    #[doc(hidden)]
-    pub fn note(&mut self, ring: Ring, partition: PartitionId, seen: &PartitionClock) {
-        self.record(ring, partition, seen);
     }
 
     /// Records a write of the client. Only a read removes events, so after many writes the session

@@ -15,7 +15,7 @@
 
 use std::cmp::Reverse;
 
-use super::{ActorExt, Dot, Entry, EntryExt, Object};
+use super::{Dot, Entry, Object};
 use crate::time::Hlc;
 
 /// Whether a value with this expiry time is gone at `unix_ms`.
@@ -39,11 +39,6 @@ impl Entry {
     /// Whether the entry has expired at `unix_ms`. The expiry time itself counts as expired.
     pub fn is_expired(&self, unix_ms: u64) -> bool {
         has_expired(self.expiry_ms, unix_ms)
-    }
-
-    #[doc(hidden)]
-    pub fn is_over(&self, unix_ms: u64) -> bool {
-        self.is_expired(unix_ms)
     }
 
     /// The order of siblings, in which the last one wins.
@@ -145,11 +140,6 @@ impl Object {
             }
         }
         shown
-    }
-
-    #[doc(hidden)]
-    pub fn shown(&self) -> Vec<&Entry> {
-        self.visible()
     }
 
     /// The visible siblings for a reply, each with the time at which it is gone.

@@ -10,10 +10,8 @@ use rand::{RngExt, SeedableRng};
 use super::journal::Journal;
 use super::layout::chain::Chain;
 use super::membership::links::Links;
-use super::membership::versions::OldPeers;
 use super::message::CODE_REMOVED;
-use super::{Hello, LEVEL_1, LayoutHash, Message, Options, Output, Refusal, Settings, Severity};
-use crate::api::Capability;
+use super::{Hello, Layout, LayoutHash, Message, Options, Output, Refusal, Settings, Severity};
 use crate::causality::NodeId;
 use crate::seq::Seq;
 use crate::time::{Mono, Now};
@@ -38,7 +36,6 @@ pub(crate) struct Context {
     pub(crate) journal: Journal,
     pub(crate) chain: Chain,
     pub(crate) links: Links,
-    pub(crate) old_peers: OldPeers,
     /// The caller's output, for the duration of a step.
     pub(crate) out: Output,
     pub(crate) refused: Option<Refusal>,
@@ -67,7 +64,6 @@ impl Context {
             rng,
             journal: Journal::default(),
             chain,
-            old_peers: OldPeers::default(),
             out: Output::default(),
             refused: None,
             stopping: false,
@@ -86,24 +82,9 @@ impl Context {
         node == self.me || self.links.reaches(node)
     }
 
-    /// The feature level of the newest layout; the lowest for a node that has none.
-    pub(crate) fn feature_level(&self) -> u32 {
-        self.chain.layout().map_or(LEVEL_1, |layout| layout.feature_level)
-    }
-
-    /// Whether the cluster has `capability`.
-    pub(crate) fn supports(&self, capability: Capability) -> bool {
-        capability.exists_at(self.feature_level())
-    }
-
-    /// Whether the release that `node` runs has `capability`; `None` if there is no link to it.
-    pub(crate) fn node_supports(&self, node: NodeId, capability: Capability) -> Option<bool> {
-        self.highest_level_of(node).map(|level| capability.exists_at(level))
-    }
-
-    /// The highest feature level that a node can run; `None` if there is no link to it.
-    pub(crate) fn highest_level_of(&self, node: NodeId) -> Option<u32> {
-        (node == self.me || self.links.peer(node).is_some()).then(|| self.old_peers.level_of(node))
+    /// Whether the newest layout has yet to be upgraded.
+    pub(crate) fn is_upgrading(&self) -> bool {
+        self.chain.layout().is_some_and(Layout::needs_upgrade)
     }
 
     /// The current hello, which this node sends first on every link.

@@ -3,8 +3,7 @@
 
 use super::journal::SLOT_ACCEPTOR;
 use super::layout::chain::Chain;
-use super::message::Ballot;
-use super::{Cluster, Layout, LayoutHash, Output};
+use super::{Ballot, Cluster, Layout, LayoutHash, Output};
 use crate::causality::Actor;
 use crate::invariants::Findings;
 

@@ -4,9 +4,8 @@
 //! with a format number. Invariant: a message that depends on a record carries its [`Seq`] and is
 //! sent only once that record is durable.
 //!
-//! At every feature level, [`Unheard`] and [`Bypassed`] follow the epoch in its record unless they
-//! are empty. Earlier releases ignore the bytes that they do not know, and drop them when they
-//! store the epoch of their own start.
+//! [`Unheard`] and [`Bypassed`] follow the epoch in its record unless they are empty. The types in
+//! the records are encoded by position, so their fields and variants never change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,44 +14,67 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::layout::encoding::Prefix;
 use super::membership::gossip::Moved;
 use super::membership::rollback::RebuildState;
 use super::membership::witnesses::{Bypassed, Unheard};
-use super::message::{Ballot, NodePosition, Refusal};
-use super::{ClusterId, ControlRecord, Layout, Output};
+use super::{ClusterId, ControlRecord, LEVEL_MAX, Layout, Output, Refusal};
 use crate::bounds::Bound;
 use crate::causality::NodeId;
-use crate::cluster::{LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6};
 use crate::ordering::OrderBy;
 use crate::seq::Seq;
 
 /// Number of slots for layouts. Smaller in tests, so that they reach the limit.
 pub(crate) const CHAIN_LINKS_MAX: u64 = if cfg!(test) { 4 } else { Bound::LayoutsKept.real() };
 
-pub(crate) const FORMAT: u8 = 2;
-/// The format of a record that holds a level-5 layout. The encoding is the same, but an earlier
-/// release then refuses the record as newer, where it would call the unknown level damage.
-const FORMAT_OF_LEVEL_5: u8 = 3;
-/// The format of a record that holds a level-6 layout.
-const FORMAT_OF_LEVEL_6: u8 = 4;
+/// The format of the records that are written. Every start writes one, so a higher number makes
+/// earlier releases refuse the directory as newer. Raise it whenever they would misread any data.
+pub(crate) const FORMAT: u8 = 5;
+/// The oldest format that is read. All formats have the same encoding.
+const FORMAT_MIN: u8 = 2;
 const SLOT_EPOCH: u8 = 0;
 pub(super) const SLOT_ACCEPTOR: u8 = 1;
 const SLOT_JOIN_TARGET: u8 = 2;
 const SLOT_REBUILD: u8 = 3;
 const SLOT_PEER_POSITIONS: u8 = 4;
-/// Comes before the first record that holds a level-5 layout. It makes the WAL move to format 5.
-pub(crate) const SLOT_LOG_FORMAT_5: u8 = 11;
-/// Comes before the first record that holds a level-4 layout. Earlier releases do not know this
-/// slot, and so refuse the log as newer.
-const SLOT_LEVEL_4: u8 = 12;
-/// Comes before the first record that holds a level-3 layout. It makes the WAL move to format 4.
-pub(crate) const SLOT_LOG_FORMAT_4: u8 = 13;
-/// Written only from feature level 2 on.
 const SLOT_MOVED: u8 = 14;
-/// Comes before the first record that holds a level-2 layout. It makes the WAL move to format 3.
-pub(crate) const SLOT_LOG_FORMAT: u8 = 15;
+/// The slots of empty records that announce a format of the WAL. They are only read.
+const SLOTS_OF_FORMATS: [u8; 4] = [11, 12, 13, 15];
 /// The layout of epoch e is stored in slot `SLOT_CHAIN + e % CHAIN_LINKS_MAX`.
 const SLOT_CHAIN: u8 = 16;
+
+/// A Paxos ballot number. Ballots are totally ordered, and no two proposers share one.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Ballot {
+    /// The round number; 0 means none yet.
+    pub round: u64,
+    /// The proposer.
+    pub node: NodeId,
+    /// The proposer's generation. A proposer forgets its rounds when it restarts, and must not use
+    /// one ballot for two values.
+    pub generation: u32,
+}
+
+/// A node's durable WAL position. It only grows, even across restarts, unless the disk is replaced
+/// by an older copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WalPosition {
+    /// The epoch in which the node last restarted after data loss; 0 if it never did.
+    pub since: u32,
+    /// Log sequence number of the newest record that is on stable storage.
+    pub records: u64,
+}
+
+/// A node's generation and WAL position, as it reports them and as its peers remember them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodePosition {
+    /// The epoch of the node's latest start; 0 if none is known.
+    pub generation: u32,
+    /// The node's furthest WAL position.
+    pub extent: WalPosition,
+}
 
 /// A Paxos acceptor's promised ballot and accepted value for one epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,8 +105,6 @@ pub(crate) struct Recovered {
 pub(crate) struct Journal {
     newest: Seq,
     durable: Seq,
-    /// The highest feature level whose log format this process has announced.
-    announced_level: u32,
 }
 
 impl Journal {
@@ -115,11 +135,7 @@ impl Journal {
     }
 
     pub(crate) fn store_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
-        let format = state
-            .accepted
-            .as_ref()
-            .map_or(FORMAT, |(_, layout)| self.raise_format_for(layout, out));
-        self.write_as(format, SLOT_ACCEPTOR, state, out)
+        self.write(SLOT_ACCEPTOR, state, out)
     }
 
     pub(crate) fn store_join_target(&mut self, cluster: ClusterId, out: &mut Output) -> Seq {
@@ -146,38 +162,12 @@ impl Journal {
     }
 
     pub(crate) fn store_layout(&mut self, layout: &Layout, out: &mut Output) -> Seq {
-        let format = self.raise_format_for(layout, out);
         let place = u8::try_from(layout.epoch % CHAIN_LINKS_MAX).expect("a remainder of 32");
-        self.write_as(format, SLOT_CHAIN + place, layout, out)
-    }
-
-    /// Announces the level of a layout, and returns the format of a record that holds it.
-    fn raise_format_for(&mut self, layout: &Layout, out: &mut Output) -> u8 {
-        let level = layout.feature_level;
-        if level >= LEVEL_2 && level > self.announced_level {
-            self.announced_level = level;
-            let slot = if level >= LEVEL_3 { SLOT_LOG_FORMAT_4 } else { SLOT_LOG_FORMAT };
-            self.write(slot, &(), out);
-            if level >= LEVEL_4 {
-                self.write(SLOT_LEVEL_4, &(), out);
-            }
-            if level >= LEVEL_5 {
-                self.write(SLOT_LOG_FORMAT_5, &(), out);
-            }
-        }
-        match level {
-            ..LEVEL_5 => FORMAT,
-            LEVEL_5 => FORMAT_OF_LEVEL_5,
-            LEVEL_6.. => FORMAT_OF_LEVEL_6,
-        }
+        self.write(SLOT_CHAIN + place, layout, out)
     }
 
     fn write<T: Serialize>(&mut self, slot: u8, state: &T, out: &mut Output) -> Seq {
-        self.write_as(FORMAT, slot, state, out)
-    }
-
-    fn write_as<T: Serialize>(&mut self, format: u8, slot: u8, state: &T, out: &mut Output) -> Seq {
-        let body = postcard::to_extend(state, vec![format]).expect("memory takes every record");
+        let body = postcard::to_extend(state, vec![FORMAT]).expect("memory takes every record");
         self.newest = Seq(self.newest.0 + 1);
         out.records.push((self.newest, ControlRecord { slot, body: Bytes::from(body) }));
         self.newest
@@ -197,7 +187,11 @@ impl Recovered {
                     (_, _, recovered.bypassed) =
                         decode::<(u32, Unheard, Bypassed)>(slot, body).unwrap_or_default();
                 }
-                SLOT_ACCEPTOR => recovered.acceptor = Some(decode(slot, body)?),
+                SLOT_ACCEPTOR => {
+                    let (_, _, vote): (u64, Ballot, Option<(Ballot, Prefix)>) = decode(slot, body)?;
+                    vote.map_or(Ok(()), |(_, prefix)| check_level(slot, &prefix))?;
+                    recovered.acceptor = Some(decode(slot, body)?);
+                }
                 SLOT_JOIN_TARGET => recovered.join_target = Some(decode(slot, body)?),
                 SLOT_REBUILD => {
                     let corruption =
@@ -206,10 +200,11 @@ impl Recovered {
                 }
                 SLOT_PEER_POSITIONS => recovered.peer_positions = decode(slot, body)?,
                 SLOT_MOVED => recovered.moved = decode(slot, body)?,
-                SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 | SLOT_LEVEL_4 | SLOT_LOG_FORMAT_5 => {
-                    decode::<()>(slot, body)?;
+                SLOT_CHAIN.. => {
+                    check_level(slot, &decode(slot, body)?)?;
+                    recovered.chain.push(Arc::new(decode(slot, body)?));
                 }
-                SLOT_CHAIN.. => recovered.chain.push(Arc::new(decode(slot, body)?)),
+                _ if SLOTS_OF_FORMATS.contains(&slot) => decode::<()>(slot, body)?,
                 _ => return Err(newer(slot)),
             }
         }
@@ -224,9 +219,7 @@ impl Recovered {
 }
 
 fn decode<T: DeserializeOwned>(slot: u8, body: &[u8]) -> Result<T, Refusal> {
-    let [FORMAT | FORMAT_OF_LEVEL_5 | FORMAT_OF_LEVEL_6, rest @ ..] = body else {
-        return Err(newer(slot));
-    };
+    let [FORMAT_MIN..=FORMAT, rest @ ..] = body else { return Err(newer(slot)) };
     postcard::from_bytes(rest).map_err(|error| {
         Refusal::new(
             "control_record_damaged",
@@ -236,6 +229,11 @@ fn decode<T: DeserializeOwned>(slot: u8, body: &[u8]) -> Result<T, Refusal> {
             ),
         )
     })
+}
+
+/// Refuses a layout of a later release as newer, where decoding all of it would call it damaged.
+fn check_level(slot: u8, layout: &Prefix) -> Result<(), Refusal> {
+    if layout.feature_level > LEVEL_MAX { Err(newer(slot)) } else { Ok(()) }
 }
 
 fn newer(slot: u8) -> Refusal {
@@ -251,10 +249,9 @@ fn newer(slot: u8) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::message::WalPosition;
 
     #[test]
-    fn earlier_releases_can_read_a_rebuild_record_with_a_fingerprint() {
+    fn a_fingerprint_is_optional_and_follows_the_rebuild_state() {
         for corruption in [None, Some(77)] {
             let (state, mut out) = (
                 RebuildState { since: 9, corruption, ..RebuildState::default() },
@@ -271,14 +268,14 @@ mod tests {
     }
 
     #[test]
-    fn earlier_releases_can_read_an_epoch_record_with_unheard_members() {
+    fn unheard_members_are_optional_and_follow_the_epoch() {
         let member = (NodeId([1; 16]), WalPosition { since: 2, records: 3 });
         for unheard in [Unheard::new(), Unheard::from([member])] {
             let mut out = Output::default();
             let bypassed = unheard.keys().map(|&node| (node, 2)).collect();
             Journal::default().store_epoch(300, &unheard, &bypassed, &mut out);
             let ControlRecord { slot, body } = out.records.remove(0).1;
-            assert_eq!((body[0], postcard::from_bytes::<u32>(&body[1..])), (2, Ok(300)));
+            assert_eq!((body[0], postcard::from_bytes::<u32>(&body[1..])), (FORMAT, Ok(300)));
             let read = Recovered::read(&BTreeMap::from([(slot, body)])).unwrap();
             assert_eq!((read.epoch, read.unheard, read.bypassed), (Some(300), unheard, bypassed));
         }

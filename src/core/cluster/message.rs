@@ -1,4 +1,8 @@
 //! The control-plane messages between nodes.
+//!
+//! They may change with the peer protocol, except for [`Hello`] and [`Refusal`], by which nodes of
+//! different protocols name each other. The layouts, ballots and WAL positions in them are also
+//! stored, and so keep their encodings.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::layout::LayoutHash;
-use super::{ClusterId, Layout};
+use super::{Ballot, ClusterId, Layout, NodePosition};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::time::Mono;
@@ -62,6 +66,11 @@ pub const CODE_IDENTITY_CLONED: &str = "identity_cloned";
 pub const CODE_IDENTITY_IN_USE: &str = "identity_in_use";
 /// The two nodes belong to different clusters.
 pub const CODE_OTHER_CLUSTER: &str = "other_cluster";
+/// The two nodes belong to different clusters, and the refusing one has several members or data.
+pub const CODE_OTHER_CLUSTER_IN_USE: &str = "other_cluster_in_use";
+/// The two nodes belong to different clusters, and the refusing one misses a member with the name
+/// or address of the refused node.
+pub const CODE_OTHER_CLUSTER_MISSES_NODE: &str = "other_cluster_misses_node";
 /// A member already has this name or tag.
 pub const CODE_NAME_TAKEN: &str = "name_taken";
 /// The node is still starting, and will dial out shortly.
@@ -74,8 +83,8 @@ pub const CODE_CLUSTER_FULL: &str = "cluster_full";
 pub const CODE_MEMORY_LOST: &str = "memory_lost";
 /// The layout no longer lists the node.
 pub const CODE_REMOVED: &str = "removed";
-/// The node runs a version that is too old for the feature level of the cluster.
-pub const CODE_UPGRADE_NEEDED: &str = "upgrade_needed";
+/// The two nodes speak different peer protocols.
+pub const CODE_OTHER_PROTOCOL: &str = "no_common_version";
 /// The node was started in another mode than its cluster has.
 pub const CODE_MODE_DIFFERS: &str = "mode_differs";
 /// The node was started in a site other than the one that the layout records for it, or for the
@@ -88,20 +97,12 @@ impl Refusal {
     pub(crate) fn new(code: &str, text: impl Into<String>) -> Self {
         Self { code: code.to_owned(), text: text.into() }
     }
-}
 
-/// A Paxos ballot number. Ballots are totally ordered, and no two proposers share one.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub struct Ballot {
-    /// The round number; 0 means none yet.
-    pub round: u64,
-    /// The proposer.
-    pub node: NodeId,
-    /// The proposer's generation. A proposer forgets its rounds when it restarts, and must not use
-    /// one ballot for two values.
-    pub generation: u32,
+    /// Whether the reason is that the two nodes belong to different clusters.
+    pub(super) fn is_other_cluster(&self) -> bool {
+        [CODE_OTHER_CLUSTER, CODE_OTHER_CLUSTER_IN_USE, CODE_OTHER_CLUSTER_MISSES_NODE]
+            .contains(&self.code.as_str())
+    }
 }
 
 /// A gossip fact that a node publishes about itself. The newest fact of each topic wins.
@@ -141,7 +142,7 @@ pub enum Fact {
         /// The clock's digest.
         clock: u64,
     },
-    /// The node's progress in ring changes and rebuilds. From feature level 2 on.
+    /// The node's progress in ring changes and rebuilds.
     Ring(super::ring::Report),
 }
 
@@ -172,25 +173,6 @@ pub struct GossipDelta {
     pub facts: Vec<(u64, Fact)>,
 }
 
-/// A node's durable WAL position. It only grows, even across restarts, unless the disk is replaced
-/// by an older copy.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct WalPosition {
-    /// The epoch in which the node last restarted after data loss; 0 if it never did.
-    pub since: u32,
-    /// Log sequence number of the newest record that is on stable storage.
-    pub records: u64,
-}
-
-/// A node's generation and WAL position, as it reports them and as its peers remember them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodePosition {
-    /// The epoch of the node's latest start; 0 if none is known.
-    pub generation: u32,
-    /// The node's furthest WAL position.
-    pub extent: WalPosition,
-}
-
 /// A seed address of an unjoined node, and the node that last answered there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seed {
@@ -219,6 +201,17 @@ pub struct BootstrapInfo {
     /// The ballot and members of a bootstrap that the sender has accepted, and that may have been
     /// decided.
     pub claim: Option<(Ballot, BTreeSet<NodeId>)>,
+}
+
+/// The acceptors that a ballot needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Quorum {
+    /// A majority of the voters. If the ballot completes a bootstrap, all of its founders.
+    Ordinary,
+    /// All of these founders of a new bootstrap, each of which must consent to the others.
+    Founders(BTreeSet<NodeId>),
+    /// Every acceptor that is left. So even one that has lost its promises answers.
+    Unanimous,
 }
 
 /// A control-plane message, sent after the handshake.
@@ -290,9 +283,8 @@ pub enum Message {
         instance: u64,
         /// The proposer's ballot.
         ballot: Ballot,
-        /// The founders of a new bootstrap, if no node is known to have accepted one yet.
-        /// In a later epoch, the acceptors of a ballot that needs all of them.
-        fresh_birth: Option<BTreeSet<NodeId>>,
+        /// Whose answers the proposer needs.
+        quorum: Quorum,
     },
     /// Paxos phase 1b: the acceptor's promise.
     PaxPromise {
@@ -334,7 +326,7 @@ pub enum Message {
         cluster: ClusterId,
     },
     /// Asks to join the cluster with the role given in the sender's hello.
-    JoinRequest,
+    JoinRequest(super::ring::JoinOptions),
     /// The join request is staged but not committed yet.
     JoinPending {
         /// What the join is waiting for.
@@ -351,9 +343,7 @@ pub enum Message {
     Remembers(NodePosition),
     /// How the sender was started. It precedes `BirthSeeds` and `JoinRequest`.
     Intent(super::Intent),
-    /// A [`Message::JoinRequest`] with other options than the defaults.
-    JoinAs(super::ring::JoinOptions),
-    /// Asks for the receiver's wall-clock time. From feature level 2 on.
+    /// Asks for the receiver's wall-clock time.
     ClockQuestion {
         /// The sender's monotonic time, which identifies the question.
         asked: Mono,
@@ -366,10 +356,3 @@ pub enum Message {
         unix_ms: u64,
     },
 }
-
-// The released names.
-#[doc(hidden)]
-pub use self::{
-    BootstrapInfo as BirthSeeds, GossipDelta as News, GossipVersion as Known,
-    NodePosition as Remembered, WalPosition as Extent,
-};

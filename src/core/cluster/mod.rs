@@ -7,6 +7,9 @@
 //! Only Paxos changes ownership. Gossip just spreads each node's address and current layout, and
 //! data requests never wait for consensus on a layout.
 //!
+//! A node whose stored layout has an old format publishes none, until the members have upgraded it
+//! (`layout/upgrade.rs`).
+//!
 //! Bootstrap needs no designated first node. Nodes form a cluster when every seed of every node is
 //! among them, and all have durably accepted the first layout. Two clusters form only if the seed
 //! graph is disconnected.
@@ -33,19 +36,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use crate::legacy::zone::{qualified_zone, split_zone};
 pub use bootstrap::intent::Intent;
 pub use invariants::ClusterCheck;
-pub(crate) use journal::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4, SLOT_LOG_FORMAT_5};
-pub use layout::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
-pub(crate) use layout::extension::{LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6};
+pub use journal::{Ballot, NodePosition, WalPosition};
+pub use layout::encoding::LEVEL_MAX;
+pub use layout::extension::Extension;
 pub use layout::placement::next as place;
 pub(crate) use layout::sites::SiteId;
-pub use layout::sites::{SITE_DEFAULT, check_site_name};
-pub use layout::{
-    CAPACITY_DEFAULT, ClusterId, ExtensionExt, Layout, LayoutExt, LayoutHash, LayoutSitesExt,
-    Owners, Role, RoleExt,
-};
+pub use layout::sites::{SITE_DEFAULT, check_site_name, qualified_zone, split_zone};
+pub use layout::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutHash, Owners, Role};
 pub(crate) use membership::clocks::ClockReport;
 pub use membership::facts::GOSSIP_MS_DEFAULT;
 pub use membership::identity::{Settings, node_id};
@@ -58,13 +57,7 @@ pub use membership::secret::{
 pub use membership::stray::RefusedRequests;
 pub use message::{Hello, Message, Refusal};
 pub use options::Options;
-pub use ring::{LayoutAdviceExt, LayoutRingExt};
-pub use shell::ClusterExt;
-pub use view::{Health, Member, Phase, RollbackStatus, View, ViewExt};
-
-// The released names.
-#[doc(hidden)]
-pub use self::{AuthError as NotProven, AuthMessage as Said, RollbackStatus as Recall};
+pub use view::{Health, Member, Phase, RollbackStatus, View};
 
 use crate::api::{BucketChange, Mode};
 use crate::causality::NodeId;
@@ -432,8 +425,8 @@ impl Cluster {
         }
     }
 
-    /// Proposes the unchanged layout if that is due. Any other proposal settles as much, and so
-    /// goes first.
+    /// Proposes the unchanged layout if that is due, which also upgrades an old one. Any other
+    /// proposal does as much, and so goes first.
     fn settle(&mut self) {
         self.settling.on_tick(self.cx.now.mono);
         if self.settling_due().is_some_and(|due| due <= self.cx.now.mono)
@@ -465,8 +458,6 @@ impl Cluster {
         bootstrap::intent::check_mode(cx);
         membership::site_checks::check_own_site(cx);
         cx.changed = false;
-        let level = cx.feature_level();
-        cx.out.reset.extend(cx.old_peers.below(level, &cx.links));
         gossip.store_addresses(cx);
         bootstrap.seeds.log_problems(cx);
         detector.update_unreachable(cx, &gossip.facts);

@@ -1,15 +1,11 @@
 //! Settings of the control plane beyond [`Settings`](super::Settings), all with defaults.
 
-use super::layout::extension::LEVEL_MAX;
 use crate::api::Mode;
 
 /// How a node bootstraps or joins a cluster. See [`Cluster::with_options`](super::Cluster).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct Options {
-    /// The feature level of a cluster that this node bootstraps. Default: the newest.
-    pub bootstrap_level: u32,
     /// Whether the node takes its share of the data as soon as it has joined. Otherwise it owns
     /// nothing until an operator adds it. Default: true.
     pub auto_join: bool,
@@ -43,7 +39,6 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            bootstrap_level: LEVEL_MAX,
             auto_join: true,
             replace: false,
             auto_replace: false,

@@ -8,7 +8,8 @@ use super::membership::failure::detector::FailureDetector;
 use super::membership::gossip::Gossip;
 use super::membership::rollback::RollbackDetector;
 use super::membership::stray::StrayDetector;
-use super::{Context, Health, Hello, Member, Phase, View};
+use super::ring::RingView;
+use super::{Context, Health, Hello, Member, Phase, RollbackStatus, View};
 use crate::causality::{Actor, NodeId};
 use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
@@ -36,6 +37,9 @@ impl Publisher {
         let link = cx.chain.durable(&cx.journal);
         let phase = match (&cx.refused, link) {
             (Some(refusal), _) => Phase::Refused(refusal.to_string()),
+            (None, Some(link)) if link.layout.needs_upgrade() => {
+                Phase::Upgrading(RingView::new(cx, gossip, detector, rollback).describe_upgrade())
+            }
             (None, Some(_)) => stray.remedy(cx).map_or(Phase::Member, Phase::Unborn),
             (None, None) => Phase::Unborn(bootstrap.status(cx)),
         };
@@ -43,8 +47,11 @@ impl Publisher {
         if planted(Bug::EpochNotDurable) {
             durable = true;
         }
-        let recall = rollback.status();
-        if durable && !rollback.is_checking() && cx.refused.is_none() {
+        // Until the upgrade the shards count as starting, so they leave their recovered data alone.
+        let is_upgrading = link.is_some_and(|link| link.layout.needs_upgrade());
+        let link = link.filter(|_| !is_upgrading);
+        let recall = if is_upgrading { RollbackStatus::Asking } else { rollback.status() };
+        if durable && !is_upgrading && !rollback.is_checking() && cx.refused.is_none() {
             self.minting = Some(cx.generation);
             if planted(Bug::CounterResumed) || planted(Bug::ActorKept) {
                 self.minting = Some(1);
@@ -62,6 +69,10 @@ impl Publisher {
         };
         if self.published.as_deref() != Some(&view) {
             self.log_changes(cx, &view);
+            let had_layout = self.published.as_ref().is_some_and(|before| before.layout.is_some());
+            if view.layout.is_some() && !had_layout {
+                gossip.pass_on_known_digests(cx);
+            }
             let view = Arc::new(view);
             self.published = Some(Arc::clone(&view));
             cx.out.view = Some(view);

@@ -1,12 +1,10 @@
 //! Routes each input and each message to the part of the control plane that handles it.
 
-use std::collections::BTreeSet;
-
 use super::layout::consensus::{Consensus, Outcome};
 use super::membership::rollback::RollbackDetector;
-use super::message::Ballot;
+use super::message::{CODE_OTHER_PROTOCOL, Quorum};
 use super::ring::{JoinOptions, RingView};
-use super::{Cluster, Hello, Input, Message};
+use super::{Ballot, Cluster, Hello, Input, Message, Refusal};
 use crate::causality::NodeId;
 
 impl Cluster {
@@ -18,10 +16,7 @@ impl Cluster {
             Input::NotAdmitted { hello, dialed } => {
                 self.handshakes.on_not_admitted(cx, &mut self.bootstrap, &hello, dialed);
             }
-            Input::Refused { dialed, refusal } => {
-                let Self { handshakes, bootstrap, rollback, .. } = self;
-                handshakes.on_refused(cx, bootstrap, rollback, dialed, refusal);
-            }
+            Input::Refused { dialed, refusal } => self.on_refused(dialed, refusal),
             Input::LinkDown { node } => {
                 cx.changed |= cx.links.on_down(node);
                 self.bootstrap.on_link_down(node);
@@ -55,6 +50,7 @@ impl Cluster {
 
     fn on_link_up(&mut self, hello: Hello, dialed: Option<String>) {
         let (cx, node) = (&mut self.cx, hello.node);
+        self.bootstrap.seeds.on_same_protocol(&hello.cluster_addr);
         if let Some(addr) = dialed {
             self.bootstrap.on_answer(addr, node);
         }
@@ -72,6 +68,15 @@ impl Cluster {
         if is_unjoined {
             cx.send_membership(node);
         }
+    }
+
+    fn on_refused(&mut self, dialed: Option<String>, refusal: Refusal) {
+        let addr = dialed.as_deref().filter(|_| refusal.code == CODE_OTHER_PROTOCOL);
+        if let Some(member) = addr.and_then(|addr| self.gossip.member_at(&self.cx, addr)) {
+            self.with_rollback(|rollback, cx| rollback.on_other_protocol(cx, member));
+        }
+        let Self { cx, handshakes, bootstrap, rollback, .. } = self;
+        handshakes.on_refused(cx, bootstrap, rollback, dialed, refusal);
     }
 
     fn on_ping(&mut self, from: NodeId, seq: u64) {
@@ -105,8 +110,8 @@ impl Cluster {
             }
             Message::LayoutPull { from_epoch } => cx.send_layouts(from, from_epoch),
             Message::LayoutPush { asked_from, chain } => self.on_chain(from, asked_from, &chain),
-            Message::PaxPrepare { instance, ballot, fresh_birth } => {
-                self.on_prepare(from, instance, ballot, fresh_birth);
+            Message::PaxPrepare { instance, ballot, quorum } => {
+                self.on_prepare(from, instance, ballot, &quorum);
             }
             Message::PaxPromise { instance, ballot, accepted } => {
                 let outcome = self.consensus.on_promise(cx, from, instance, ballot, accepted);
@@ -127,8 +132,7 @@ impl Cluster {
             Message::BirthSeeds(info) => self.bootstrap.on_info(cx, from, info),
             Message::Belongs { cluster } => cx.changed |= cx.links.on_not_listed(from, cluster),
             Message::Intent(intent) => self.bootstrap.intents.on_intent(from, intent),
-            Message::JoinRequest => self.on_join_request(from, JoinOptions::default()),
-            Message::JoinAs(options) => self.on_join_request(from, options),
+            Message::JoinRequest(options) => self.on_join_request(from, options),
             Message::JoinPending { text } => self.bootstrap.on_join_pending(cx, &text),
             Message::JoinRefused { refusal } if cx.chain.newest().is_none() => {
                 self.bootstrap.on_join_refused(cx, refusal);
@@ -147,22 +151,21 @@ impl Cluster {
         }
     }
 
-    fn on_prepare(
-        &mut self,
-        from: NodeId,
-        instance: u64,
-        ballot: Ballot,
-        all: Option<BTreeSet<NodeId>>,
-    ) {
-        if !self.may_vote(from, instance, all.is_some()) {
+    fn on_prepare(&mut self, from: NodeId, instance: u64, ballot: Ballot, quorum: &Quorum) {
+        if !self.may_vote(from, instance, *quorum == Quorum::Unanimous) {
             return;
         }
-        if all.is_some() {
-            self.consensus.unanimous = self.consensus.unanimous.max(Some(ballot));
-        }
-        let consents = instance > 1
-            || self.consensus.acceptor().accepted.is_some()
-            || all.is_none_or(|founders| self.bootstrap.consents(&self.cx, &founders));
+        let consents = match quorum {
+            Quorum::Ordinary => true,
+            Quorum::Founders(founders) => {
+                self.consensus.acceptor().accepted.is_some()
+                    || self.bootstrap.consents(&self.cx, founders)
+            }
+            Quorum::Unanimous => {
+                self.consensus.unanimous = self.consensus.unanimous.max(Some(ballot));
+                true
+            }
+        };
         self.consensus.on_prepare(&mut self.cx, from, ballot, consents);
     }
 

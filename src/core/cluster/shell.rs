@@ -1,12 +1,10 @@
 //! What a shell asks of the control plane, and tells it, between steps.
 
-use super::membership::versions::check_protocol;
-use super::message::{Ballot, WalPosition};
 use super::ring::{Command, Plan, Purpose, RingView, Room, ShardReport, Status};
-use super::{ClockReport, Cluster, Hello, Refusal, RefusedRequests, Restored};
+use super::{Ballot, ClockReport, Cluster, Hello, Refusal, RefusedRequests, Restored, WalPosition};
 use crate::api::search::Definition;
 use crate::causality::NodeId;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::time::{ClockCheck, ClockRange, Mono};
 
 impl Cluster {
@@ -18,11 +16,6 @@ impl Cluster {
     /// Whether this node may send its hello, which requires its epoch to be durable.
     pub fn may_send_hello(&self) -> bool {
         self.cx.may_send_hello()
-    }
-
-    #[doc(hidden)]
-    pub fn may_greet(&self) -> bool {
-        self.may_send_hello()
     }
 
     /// Checks whether to accept the node that sent `hello`. On refusal, the peer is told why and
@@ -54,17 +47,14 @@ impl Cluster {
         self.ring.take_outcomes()
     }
 
-    /// The ring as this node sees it; `None` before it is a member. O(partitions * members).
+    /// The ring as this node sees it; `None` before it is a member, and during an upgrade.
+    /// O(partitions * members).
     pub fn ring_status(&self) -> Option<Status> {
         let mut status = self.ring_view().status()?;
-        status.is_settled &= !self.ring.awaits_upgraded_reports(&self.cx);
         status.is_settled &= !self.consensus.is_open();
         if self.consensus.is_overdue(self.cx.now.mono) {
             let vote = self.consensus.acceptor().accepted.as_ref().map(|(_, layout)| &**layout);
             status.undecided = self.ring_view().describe_undecided(vote);
-        }
-        if planted(ExtraBug::SettledInOldLayout) {
-            return self.ring_view().status();
         }
         Some(status)
     }
@@ -88,58 +78,33 @@ impl Cluster {
         self.rollback.wal_position()
     }
 
-    #[doc(hidden)]
-    pub fn extent(&self) -> WalPosition {
-        self.wal_position()
-    }
-
     /// The furthest WAL position of another node that this node has persisted. For observers.
     pub fn peer_wal_position(&self, node: NodeId) -> WalPosition {
         self.rollback.peer_wal_position(node)
     }
 
-    #[doc(hidden)]
-    pub fn remembers(&self, node: NodeId) -> WalPosition {
-        self.peer_wal_position(node)
-    }
-}
-
-#[easy_ext::ext(ClusterExt)]
-pub impl Cluster {
     /// Whether its stored layout has more than one member.
-    fn has_peers(&self) -> bool {
+    pub fn has_peers(&self) -> bool {
         self.cx.chain.layout().is_some_and(|layout| layout.roles.len() > 1)
     }
 
-    /// As [`Cluster::admit`], for a link that would use this version of the peer protocol.
-    fn admit_version(&self, hello: &Hello, protocol: u8) -> Result<(), Refusal> {
-        self.admit(hello)?;
-        check_protocol(&self.cx, hello, protocol)
-    }
-
-    /// Records the protocol version of a link, just before its `LinkUp`. Without this call a peer
-    /// counts as current.
-    fn set_peer_protocol(&mut self, node: NodeId, protocol: u8) {
-        self.cx.old_peers.on_protocol(node, protocol);
-    }
-
     /// Says that a seed is a host name, and what it resolves to now. Takes effect at the next step.
-    fn set_seed_addresses(&mut self, name: &str, addrs: Vec<String>) {
+    pub fn set_seed_addresses(&mut self, name: &str, addrs: Vec<String>) {
         self.bootstrap.seeds.set_addresses(&mut self.cx, name, addrs);
     }
 
     /// Says that a seed address is the client port of a node, whose cluster port may be known.
-    fn on_seed_is_client_port(&mut self, addr: &str, cluster_port: Option<u64>) {
+    pub fn on_seed_is_client_port(&mut self, addr: &str, cluster_port: Option<u64>) {
         self.bootstrap.seeds.on_client_port(&mut self.cx, addr, cluster_port);
     }
 
     /// The seed addresses at which no node has answered.
-    fn silent_seeds(&self) -> Vec<String> {
+    pub fn silent_seeds(&self) -> Vec<String> {
         self.bootstrap.seeds.silent(&self.cx)
     }
 
     /// Says whether the node has never stored a write. Without this call it counts as having data.
-    fn set_empty(&mut self, is_empty: bool) {
+    pub fn set_empty(&mut self, is_empty: bool) {
         self.handshakes.stray.set_empty(&mut self.cx, is_empty);
     }
 
@@ -148,9 +113,9 @@ pub impl Cluster {
     /// # Errors
     ///
     /// If no layout is left, and the node has no seed through which to find its cluster.
-    fn on_unnamed_loss(&mut self, fingerprint: Option<u64>) -> Result<(), Refusal> {
+    pub fn on_unnamed_loss(&mut self, fingerprint: Option<u64>) -> Result<(), Refusal> {
         self.rollback.on_unnamed_loss(fingerprint);
-        if planted(ExtraBug::CorruptNodeBootstraps) {
+        if planted(Bug::CorruptNodeBootstraps) {
             return Ok(());
         }
         if self.cx.chain.newest().is_none() {
@@ -168,35 +133,35 @@ pub impl Cluster {
     }
 
     /// Whether this node must recover its Paxos promises before it votes again.
-    fn has_lost_vote(&self) -> bool {
+    pub fn has_lost_vote(&self) -> bool {
         self.rollback.has_lost_vote()
     }
 
     /// Says what the data directory is marked as. Call it before the first step.
-    fn set_restored(&mut self, restored: Option<Restored>) {
+    pub fn set_restored(&mut self, restored: Option<Restored>) {
         if let Some(restored) = restored {
             self.rollback.set_restored(restored);
         }
     }
 
     /// The mark that the data directory must have before the output of a step is carried out.
-    fn restored(&self) -> Option<Restored> {
+    pub fn restored(&self) -> Option<Restored> {
         self.rollback.restored()
     }
 
     /// Whether the shards must now compare their contents, because a log may have forked.
-    fn take_content_recheck(&mut self) -> bool {
+    pub fn take_content_recheck(&mut self) -> bool {
         self.forks.take_recheck(&self.cx, &self.gossip)
     }
 
     /// What the shards must refuse, if the node is a stray. It changes only with the view.
-    fn refused_requests(&self) -> Option<RefusedRequests> {
+    pub fn refused_requests(&self) -> Option<RefusedRequests> {
         self.handshakes.stray.refused_requests()
     }
 
     /// Queues a bucket change that may have search settings, or a request to settle. The next step
     /// proposes it.
-    fn define(&mut self, definition: Definition, until: Mono) {
+    pub fn define(&mut self, definition: Definition, until: Mono) {
         if definition.only_settles {
             self.settling.request(until);
         } else {
@@ -205,39 +170,39 @@ pub impl Cluster {
     }
 
     /// Whether a command has no outcome yet.
-    fn has_commands(&self) -> bool {
+    pub fn has_commands(&self) -> bool {
         self.ring.has_commands()
     }
 
     /// Takes in a shard's report, which must be durable. A step must follow.
-    fn on_shard_report(&mut self, report: ShardReport) {
+    pub fn on_shard_report(&mut self, report: ShardReport) {
         if let Some(sum) = self.ring.on_shard_report(report, self.cx.settings.shards) {
             self.gossip.own_report = Some(sum);
         }
     }
 
     /// Says what this node stores and has left, for the plans of ring changes.
-    fn set_room(&mut self, room: Room) {
+    pub fn set_room(&mut self, room: Room) {
         self.gossip.own_room = Some(room);
     }
 
     /// The check for the shards, if it has changed. Pass it on before the view of the same step.
-    fn take_clock_check(&mut self) -> Option<ClockCheck> {
+    pub fn take_clock_check(&mut self) -> Option<ClockCheck> {
         self.clocks.take_check()
     }
 
     /// The other members' clocks for the shards, if there are new readings.
-    fn take_clock_range(&mut self) -> Option<ClockRange> {
+    pub fn take_clock_range(&mut self) -> Option<ClockRange> {
         self.clocks.take_range()
     }
 
     /// The round-trip times to other sites for the shards, if they have changed.
-    fn take_round_trips(&mut self) -> Option<super::RoundTrips> {
+    pub fn take_round_trips(&mut self) -> Option<super::RoundTrips> {
         self.clocks.take_round_trips()
     }
 
     /// The report of the last round, if it has not been taken.
-    fn take_clock_report(&mut self) -> Option<ClockReport> {
+    pub fn take_clock_report(&mut self) -> Option<ClockReport> {
         self.clocks.take_report()
     }
 }

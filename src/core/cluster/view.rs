@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Layout;
-use crate::api::Capability;
 use crate::causality::{Actor, NodeId};
-use crate::cluster::LayoutExt;
 use crate::time::Mono;
 
 /// The cluster as this node sees it.
@@ -23,7 +21,7 @@ pub struct View {
     pub phase: Phase,
     /// The result of this node's rollback detection.
     pub recall: RollbackStatus,
-    /// The newest adopted layout; `None` until the node joins a cluster.
+    /// The newest adopted layout; `None` until the node joins a cluster, and during an upgrade.
     pub layout: Option<Arc<Layout>>,
     /// Every change that was proposed before this time is in `layout`, or can never apply.
     pub settled_at: Option<Mono>,
@@ -37,6 +35,9 @@ pub enum Phase {
     /// The node is bootstrapping or joining a cluster; the text says what it is waiting for.
     /// With a layout, the node has formed a cluster by mistake, and the text gives the remedy.
     Unborn(String),
+    /// The node is a member, but serves nothing until the members have upgraded the layout that an
+    /// earlier release stored. The text says what it is waiting for.
+    Upgrading(String),
     /// The node is a member of the layout's cluster.
     Member,
     /// The node cannot continue and the process exits; the text says why and what to do.
@@ -115,16 +116,13 @@ impl RollbackStatus {
     }
 }
 
-#[easy_ext::ext(ViewExt)]
-pub impl View {
+impl View {
     /// What to do about this node, if it has formed a cluster although it belongs to another.
-    fn stray_remedy(&self) -> Option<&str> {
+    pub fn stray_remedy(&self) -> Option<&str> {
         let Phase::Unborn(text) = &self.phase else { return None };
         self.layout.is_some().then_some(text)
     }
-}
 
-impl View {
     /// Whether requests may be sent to `node` now. This node can always reach itself.
     pub fn reaches(&self, node: NodeId) -> bool {
         node == self.me || self.members.get(&node).is_some_and(|member| member.reachable)
@@ -133,7 +131,9 @@ impl View {
     /// A one-line status of this node for the operator. O(partitions).
     pub fn status_line(&self) -> String {
         let layout = match (&self.phase, &self.layout) {
-            (Phase::Unborn(text) | Phase::Refused(text), _) => return text.clone(),
+            (Phase::Unborn(text) | Phase::Upgrading(text) | Phase::Refused(text), _) => {
+                return text.clone();
+            }
             (Phase::Member, None) => return String::from("member of a cluster"),
             (Phase::Member, Some(layout)) => layout,
         };
@@ -141,21 +141,10 @@ impl View {
             return format!("member: {text}");
         }
         let owned = layout.owned_by(self.me);
-        if owned == 0 && layout.supports(Capability::RingChanges) {
+        if owned == 0 {
             let why = layout.why_without_partitions(self.me);
             return format!("member without partitions: coordinates every key; {why}");
         }
-        if owned == 0 {
-            return String::from(
-                "member without partitions: coordinates requests for any key, and will own data \
-                 after the next planned layout change",
-            );
-        }
         format!("member: owns {owned} of {} partitions", layout.partitions)
-    }
-
-    #[doc(hidden)]
-    pub fn standing(&self) -> String {
-        self.status_line()
     }
 }

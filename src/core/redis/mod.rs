@@ -22,7 +22,7 @@
 
 mod arguments;
 pub(crate) mod blocking;
-pub(crate) mod commands;
+pub mod commands;
 pub(crate) mod eval;
 pub(crate) mod functions;
 mod glob;
@@ -48,7 +48,7 @@ pub(crate) use arguments::Arguments;
 pub(crate) use glob::Glob;
 pub use script::sha1_hex;
 
-use crate::api::{Fault, FaultReason, Rejection, needs_level};
+use crate::api::{Fault, Rejection, Rerun};
 
 /// Why a command is answered with an error.
 #[derive(Debug)]
@@ -107,6 +107,7 @@ pub(crate) fn rejection_line(rejection: &Rejection) -> String {
         | Rejection::Overflow
         | Rejection::NotAFloat
         | Rejection::NotFinite
+        | Rejection::Rerun(_)
         | Rejection::Aborted { .. } => format!("ERR {rejection}"),
     }
 }
@@ -132,11 +133,6 @@ pub(crate) fn not_an_integer() -> Refusal {
     Rejection::NotAnInteger.into()
 }
 
-/// The refusal of a command that an older member may not know.
-fn needs_upgrade(command: &commands::Command) -> Fault {
-    needs_level(command.name.to_ascii_uppercase(), command.feature_level)
-}
-
 /// The fault that ends a transaction for this reason.
 pub(crate) fn aborted(reason: String) -> Fault {
     Rejection::Aborted { reason }.into()
@@ -144,5 +140,5 @@ pub(crate) fn aborted(reason: String) -> Fault {
 
 /// The fault of a script that lists the keys of a bucket which no single log orders.
 pub(crate) fn cannot_list() -> Fault {
-    FaultReason::CannotList.into_fault()
+    Rerun::CannotList.into_fault()
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::api::transaction::Receivers;
-use crate::api::{Fault, FaultReason};
+use crate::api::{Fault, Rerun};
 
 /// A script may name other channels in each run. After so many rounds, a new one counts as empty.
 const ROUNDS_MAX: u8 = 3;
@@ -47,14 +47,13 @@ impl Audience {
         if self.uncounted.is_empty() {
             return Ok(());
         }
-        Err(FaultReason::UncountedSubscribers(self.uncounted.iter().cloned().collect())
-            .into_fault())
+        Err(Rerun::UncountedSubscribers(self.uncounted.iter().cloned().collect()).into_fault())
     }
 }
 
 /// The channels that a run wants counted, if that is why it has ended. Such a fault must not be
 /// stored as the result of a request.
 pub(crate) fn uncounted(fault: &Fault) -> Option<Vec<Bytes>> {
-    let FaultReason::UncountedSubscribers(channels) = FaultReason::of(fault)? else { return None };
-    Some(channels)
+    let Rerun::UncountedSubscribers(channels) = Rerun::of(fault)? else { return None };
+    Some(channels.clone())
 }

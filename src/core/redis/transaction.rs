@@ -1,11 +1,11 @@
 //! Collects commands into a [`Transaction`], and decides whether one can be written as a batch.
 //!
-//! Below feature level 5, and at levels without a majority, that is how a transaction writes across
-//! partitions. All its writes must be unconditional: `SET` without a condition or `GET`, `SETEX`,
-//! `PSETEX`, `MSET`, `DEL`, `UNLINK`, and `EXPIRE` or `PERSIST` of a key that the transaction has
-//! set. A `DEL` counts its keys by a majority read, and then deletes each through its log. If
-//! another node completes the batch after a crash, that removes only the versions that were
-//! counted. A linearizable bucket has no such batches.
+//! At consistency levels without a majority, that is how a transaction writes across partitions.
+//! All its writes must be unconditional: `SET` without a condition or `GET`, `SETEX`, `PSETEX`,
+//! `MSET`, `DEL`, `UNLINK`, and `EXPIRE` or `PERSIST` of a key that the transaction has set. A
+//! `DEL` counts its keys by a majority read, and then deletes each through its log. If another node
+//! completes the batch after a crash, that removes only the versions that were counted. A
+//! linearizable bucket has no such batches.
 //!
 //! A batch that deletes or keeps a TTL takes no id, nor does a script that uses keys and declares
 //! none, unless its bucket or the cluster has one partition. One that uses no key runs again.
@@ -18,18 +18,15 @@ use bytes::Bytes;
 use super::commands::{self, Command, Control, Group, Route, Shortcut};
 use super::eval::keys::{moves, sort};
 use super::options::{SetOptions, of_setex};
-use super::{Arguments, aborted, needs_upgrade, script};
+use super::{Arguments, aborted, script};
 use crate::api::transaction::{Impact, Statement, Transaction};
-use crate::api::{Capability, Expiry, Fault, PlacedBucket};
+use crate::api::{Expiry, Fault, PlacedBucket};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::{
     COMMAND_KEYS_MAX, SCRIPT_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX,
 };
 use crate::ordering::{CollectMap, SmallMap};
-
-/// Longest part of a key that an error quotes, in bytes.
-const SHOWN_BYTES_MAX: usize = 128;
 
 /// The commands of a transaction so far.
 #[derive(Debug)]
@@ -133,6 +130,7 @@ impl Builder {
             needs_listing: false,
             is_traced: false,
             receivers: None,
+            relocation: None,
             listing: None,
         }
     }
@@ -219,34 +217,15 @@ pub(crate) fn blindly_set_keys(transaction: &Transaction) -> Vec<Bytes> {
     keys.into_iter().filter_map(|(key, is_blind)| is_blind.then_some(key)).collect()
 }
 
-/// Fails if the leader of a partition may not know one of the commands.
-pub(crate) fn check_feature_level(transaction: &Transaction, level: u32) -> Result<(), Fault> {
-    if !Capability::ScopedScripts.exists_at(level) && transaction.scope.is_some() {
-        return Err(Capability::ScopedScripts.refusal("a script of a limited user"));
-    }
-    let command = |statement| commands::find(Arguments::of(statement, transaction.bucket).at(0));
-    let mut commands = transaction.statements.iter().filter_map(command);
-    commands.find(|it| it.feature_level > level).map_or(Ok(()), |it| Err(needs_upgrade(it)))
-}
-
-/// Adds the keys that a script has missed, if they lie in the partition of its other keys. Returns
-/// those that it added.
+/// Adds the keys that a script has missed, and returns those that it added. The first must lie in
+/// the partition of the script's other keys, if it has any.
 pub(crate) fn add_missing_keys(
     transaction: &mut Transaction,
     mut missing: Vec<Key>,
     partitions: u16,
 ) -> Result<Vec<Key>, Fault> {
     let partition = |key: &Key| key.token.partition(partitions);
-    let own = partition(transaction.keys.first().unwrap_or(&missing[0]));
-    if partition(&missing[0]) != own {
-        let key = &missing[0].bytes;
-        let key = key.get(..SHOWN_BYTES_MAX).unwrap_or(key).escape_ascii();
-        return Err(aborted(format!(
-            "the script used the key '{key}', which lies in another partition than the one that it \
-             runs in; give all its keys one {{tag}}, or keep them in one partition with \
-             `peerage bucket set NAME --single-partition`"
-        )));
-    }
+    let own = partition(&missing[0]);
     if transaction.keys.len() >= SCRIPT_KEYS_MAX {
         return Err(too_many_script_keys());
     }

@@ -5,7 +5,6 @@
 //! only skips matches that the client may read anyway.
 
 use std::cmp::Reverse;
-use std::fmt::Write as _;
 
 use bytes::Bytes;
 
@@ -22,15 +21,11 @@ pub(crate) fn encode(search: u64, (place, token): &Position) -> String {
         Place::Last => (3, Vec::new()),
     };
     let body = [&token.0.to_be_bytes()[..], &[tag], &rest].concat();
-    checksum(search, &body).iter().chain(&body).fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string takes any text");
-        text
-    })
+    hex::encode([&checksum(search, &body)[..], &body].concat())
 }
 
 pub(crate) fn decode(search: u64, text: &str) -> Option<Position> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    let bytes: Vec<u8> = (0..text.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+    let bytes = hex::decode(text).ok()?;
     let (_, body) = bytes.split_first_chunk().filter(|(sum, it)| **sum == checksum(search, it))?;
     let (token, rest) = body.split_first_chunk()?;
     let place = match rest.split_first()? {

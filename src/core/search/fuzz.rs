@@ -32,7 +32,7 @@ fn a_damaged_query_is_parsed_or_refused() {
         let language = *languages.choose(&mut random).unwrap();
         let query =
             TextQuery { syntax, text: rewrite(&query, &schema, syntax == Syntax::Any).text };
-        let Ok((query, _)) = parse_with(&query, language, Some(&schema)) else { continue };
+        let Ok((query, _)) = parse_with(&query, language, &schema) else { continue };
         parsed += 1;
         let record = record(&text);
         query.matches(&Analyzed::of(&record, language));

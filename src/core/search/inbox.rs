@@ -159,7 +159,7 @@ impl Inbox {
             Job::Ask(ask) => {
                 let is_ordered = match &ask.request {
                     IndexRequest::Clocks => true,
-                    IndexRequest::Read(read) | IndexRequest::ReadWithin(read, _) => read.fresh,
+                    IndexRequest::Read(read) => read.fresh,
                     IndexRequest::Embed(..)
                     | IndexRequest::Describe { .. }
                     | IndexRequest::Rebuild => false,

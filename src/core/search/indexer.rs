@@ -406,11 +406,6 @@ impl<I: TextIndex> Indexer<I> {
                 let held = HeldRead { asker, deadline, read: *read, refused: Vec::new(), serial };
                 return self.read(now, held, out);
             }
-            IndexRequest::ReadWithin(mut read, rest) => {
-                (read.scope.prefixes, read.scope.selection) = *rest;
-                let request = IndexRequest::Read(read);
-                return self.on_ask(now, Ask { asker, deadline, request }, out);
-            }
             IndexRequest::Embed(embedder, text) => {
                 return out.push(Outgoing::Embed(asker, embedder, text));
             }
@@ -455,7 +450,10 @@ impl<I: TextIndex> Indexer<I> {
             refused.extend(read.scope.partitions.iter().map(|&id| (id, Refusal::Indexing)));
             Findings::default()
         });
-        out.push(Outgoing::Answer(asker, IndexAnswer::read(refused, findings)));
+        out.push(Outgoing::Answer(
+            asker,
+            IndexAnswer::Read { refused, findings: Box::new(findings) },
+        ));
     }
 
     fn find(&mut self, read: &IndexRead) -> Result<Findings, String> {
@@ -472,7 +470,7 @@ impl<I: TextIndex> Indexer<I> {
         let current = (read.scope.settings, State::Current);
         let (slot, selection) = ((partition, read.scope.bucket), &read.scope.selection);
         if self.slots.get(&slot) != Some(&current) || *self.choices[&slot] != selection.choice {
-            let is_full = selection.schema.is_some() && self.index.lacks_space();
+            let is_full = self.index.lacks_space();
             return Some(if is_full { Refusal::DiskFull } else { Refusal::Indexing });
         }
         if let Some(wanted) = read.wanted.get(&partition)

@@ -84,11 +84,11 @@ fn names_in(search: &Search) -> BTreeSet<String> {
 }
 
 impl Plan {
-    /// `found` has what the indexes know of the field names; `None` below feature level 3.
+    /// The details have what the indexes know of the field names.
     pub(crate) fn new(
         search: &Search,
         (language, choice): (Language, FieldChoice),
-        found: Option<Details>,
+        Details { schema, beyond_limits, .. }: Details,
     ) -> Result<Self, String> {
         let Refinement { filter, sort, counted, cursor } = search.refinement.clone();
         let is_hybrid = matches!(search.goal, Goal::Hybrid(_));
@@ -99,18 +99,15 @@ impl Plan {
                     .to_owned(),
             );
         }
-        let has_pages = found.is_some() && !is_hybrid;
-        let identity = has_pages.then(|| identity(search));
-        let beyond_limits = found.as_ref().map_or(0, |found| found.beyond_limits);
+        let identity = (!is_hybrid).then(|| identity(search));
         let after = cursor.map(|text| identity.and_then(|it| cursor::decode(it, &text)));
         let after = after.map(|after| after.ok_or(BAD_CURSOR)).transpose()?;
-        let (schema, filters) = (found.map(|found| found.schema), Vec::new());
-        let selection = Selection { schema, choice, filters, sort, after, counted };
+        let selection = Selection { schema, choice, filters: Vec::new(), sort, after, counted };
         let mut plan = Self { selection, identity, ..Self::default() };
         plan.read_goal(search, language)?;
         if let Some(text) = filter {
             let query = plan.rewritten(TextQuery { syntax: Syntax::All, text });
-            let parsed = query::parse_typed(&query, language, plan.selection.schema.as_ref());
+            let parsed = query::parse_typed(&query, language, &plan.selection.schema);
             plan.warn(parsed.map_err(|error| format!("in the filter: {error}"))?.1);
             plan.selection.filters.push(query.text);
         }
@@ -179,8 +176,7 @@ impl Plan {
             | Goal::Define(_) => None,
         };
         if let Some(query) = &self.query {
-            let (parsed, warnings) =
-                query::parse_typed(query, language, self.selection.schema.as_ref())?;
+            let (parsed, warnings) = query::parse_typed(query, language, &self.selection.schema)?;
             self.is_scored = !parsed.scored_leaves().is_empty();
             self.warn(warnings);
         }
@@ -191,8 +187,7 @@ impl Plan {
     fn rewritten(&mut self, mut query: TextQuery) -> TextQuery {
         if matches!(query.syntax, Syntax::All | Syntax::Any) && query.text.len() <= QUERY_BYTES_MAX
         {
-            let none = Schema::new();
-            let schema = self.selection.schema.as_ref().unwrap_or(&none);
+            let schema = &self.selection.schema;
             let rewritten = rewrite(&query.text, schema, query.syntax == Syntax::Any);
             self.warnings.extend(rewritten.warnings);
             query.text = rewritten.text;
@@ -203,29 +198,28 @@ impl Plan {
     /// Makes a filter of the conditions in a search by meaning, and returns the other words.
     fn read_question(&mut self, text: &str, language: Language) -> Result<&str, String> {
         let mut words = text.to_owned();
-        match &self.selection.schema {
-            Some(schema) if text.len() <= QUERY_BYTES_MAX => {
-                let rewritten = rewrite(text, schema, true);
-                self.warnings.extend(rewritten.warnings);
-                let text = if rewritten.has_conditions { &rewritten.text } else { text };
-                let question = Question::new(text, language, schema)?;
-                self.warn(question.warnings);
-                self.selection.filters.extend(Some(question.filter).filter(|it| !it.is_empty()));
-                // An index must never get a filter that it cannot parse.
-                self.selection.filter(language)?;
-                words = question.words;
-            }
-            Some(_) if text.contains(':') => self.warnings.push(format!(
+        if text.len() <= QUERY_BYTES_MAX {
+            let schema = &self.selection.schema;
+            let rewritten = rewrite(text, schema, true);
+            self.warnings.extend(rewritten.warnings);
+            let text = if rewritten.has_conditions { &rewritten.text } else { text };
+            let question = Question::new(text, language, schema)?;
+            self.warn(question.warnings);
+            self.selection.filters.extend(Some(question.filter).filter(|it| !it.is_empty()));
+            // An index must never get a filter that it cannot parse.
+            self.selection.filter(language)?;
+            words = question.words;
+        } else if text.contains(':') {
+            self.warnings.push(format!(
                 "a query of more than {QUERY_BYTES_MAX} bytes has no conditions; use a filter"
-            )),
-            Some(_) | None => {}
+            ));
         }
         Ok(self.question.insert(words))
     }
 
     /// Warns about chosen fields that no value has, and takes the others out of the schema.
     fn check_choice(&mut self, search: &Search) {
-        let Selection { schema: Some(schema), choice, .. } = &mut self.selection else { return };
+        let Selection { schema, choice, .. } = &mut self.selection;
         if *choice == FieldChoice::default() {
             return;
         }
@@ -244,7 +238,7 @@ impl Plan {
 
     /// Warns about fields that cannot be sorted or counted, and about values that lack some fields.
     fn check_fields(&mut self, beyond_limits: u64) {
-        let Selection { schema: Some(schema), sort, counted, .. } = &self.selection else { return };
+        let Selection { schema, sort, counted, .. } = &self.selection;
         let sorted = sort.iter().filter_map(|it| Some((it.field.as_ref()?, "sorted")));
         for (field, kinds) in sorted.clone().filter_map(|(field, _)| schema.get_key_value(field)) {
             let mixed = Kind::ALL.map(|kind| kinds.mixed_warning(field, kind, "are not sorted"));

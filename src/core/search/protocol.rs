@@ -35,12 +35,9 @@ pub(crate) enum IndexRequest {
         query: Option<TextQuery>,
         language: Language,
         candidates: Vec<Current>,
-        #[serde(skip)]
         selection: Box<Selection>,
     },
     Rebuild,
-    /// A read with the prefixes and the selection of its scope. Sent only at feature level 3.
-    ReadWithin(Box<IndexRead>, Box<(Vec<Bytes>, Selection)>),
 }
 
 /// The answer to the [`IndexRequest`] in the same position.
@@ -57,11 +54,6 @@ pub enum IndexAnswer {
     /// For each candidate; `None` = it is not a hit.
     Described(Vec<Vec<Description>>),
     Rebuilding,
-    /// As `Read`, with the details of the findings. Sent only at feature level 3.
-    ReadInDetail {
-        refused: Vec<(PartitionId, Refusal)>,
-        findings: Box<(Findings, Details)>,
-    },
 }
 
 /// A task over some partitions of one bucket.
@@ -84,12 +76,8 @@ pub struct Scope {
     pub partitions: Vec<PartitionId>,
     /// The coordinator's time, so that all nodes agree on what has expired.
     pub unix_ms: u64,
-    /// Only the keys that begin with one of these; empty = all keys. The encoding of a scope is
-    /// frozen, so they travel in [`IndexRequest::ReadWithin`].
-    #[serde(skip)]
+    /// Only the keys that begin with one of these; empty = all keys.
     pub prefixes: Vec<Bytes>,
-    /// It travels with the prefixes.
-    #[serde(skip)]
     pub selection: Selection,
 }
 
@@ -107,7 +95,7 @@ pub enum Task {
     },
     /// Lists the first `limit` words that begin with `prefix` and sort after `after`.
     Terms { prefix: String, after: String, limit: usize },
-    /// Finds out which of these names are fields. Sent only at feature level 3.
+    /// Finds out which of these names are fields.
     Fields(BTreeSet<String>),
 }
 
@@ -122,7 +110,7 @@ pub enum Refusal {
     Model,
     /// Noted by the coordinator: the node did not answer in time.
     Silent,
-    /// It cannot build its index for lack of disk space. Sent only at feature level 3.
+    /// It cannot build its index for lack of disk space.
     DiskFull,
 }
 
@@ -143,8 +131,6 @@ pub struct Findings {
     pub skipped: u64,
     /// Texts that have no vector yet.
     pub unembedded: u64,
-    /// They travel in [`IndexAnswer::ReadInDetail`].
-    #[serde(skip)]
     pub details: Details,
 }
 
@@ -194,30 +180,6 @@ pub struct PageRequest {
     pub(crate) from: Token,
     /// Tells the answer from those to walks that were abandoned.
     pub(crate) serial: u64,
-}
-
-impl From<IndexRead> for IndexRequest {
-    fn from(mut read: IndexRead) -> Self {
-        let prefixes = std::mem::take(&mut read.scope.prefixes);
-        let selection = std::mem::take(&mut read.scope.selection);
-        if prefixes.is_empty() && selection == Selection::default() {
-            Self::Read(Box::new(read))
-        } else {
-            Self::ReadWithin(Box::new(read), Box::new((prefixes, selection)))
-        }
-    }
-}
-
-impl IndexAnswer {
-    /// The answer to a read. Only a request of feature level 3 has findings with details.
-    pub(crate) fn read(refused: Vec<(PartitionId, Refusal)>, mut findings: Findings) -> Self {
-        let details = std::mem::take(&mut findings.details);
-        if details == Details::default() {
-            Self::Read { refused, findings: Box::new(findings) }
-        } else {
-            Self::ReadInDetail { refused, findings: Box::new((findings, details)) }
-        }
-    }
 }
 
 impl Findings {

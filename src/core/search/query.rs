@@ -71,12 +71,11 @@ struct Conjunction {
 }
 
 /// Parses a query that may have conditions on the fields of `schema`, and returns it with warnings
-/// about mistakes that were tolerated. Below feature level 3 there is no schema, and nothing is
-/// accepted that older nodes would refuse.
+/// about mistakes that were tolerated.
 pub fn parse_with(
     query: &TextQuery,
     language: Language,
-    schema: Option<&Schema>,
+    schema: &Schema,
 ) -> Result<(Query, Vec<String>), String> {
     let (query, warnings) = parse_typed(query, language, schema)?;
     Ok((query, warnings.iter().map(|warning| warning.text().to_owned()).collect()))
@@ -86,7 +85,7 @@ pub fn parse_with(
 pub(super) fn parse_typed(
     query: &TextQuery,
     language: Language,
-    schema: Option<&Schema>,
+    schema: &Schema,
 ) -> Result<(Query, Vec<Warning>), String> {
     let text = query.text.as_str();
     if text.len() > QUERY_BYTES_MAX {
@@ -95,28 +94,24 @@ pub(super) fn parse_typed(
     let (parsed, mut warnings) = match query.syntax {
         Syntax::Phrase => (phrase(folded(text)), Vec::new()),
         Syntax::Prefix => (prefix(text), Vec::new()),
-        Syntax::All | Syntax::Any if schema.is_some() && text.trim() == EVERYTHING => {
+        Syntax::All | Syntax::Any if text.trim() == EVERYTHING => {
             (Some(Query::all(Vec::new(), Vec::new())), Vec::new())
         }
         Syntax::All | Syntax::Any => {
-            let lexed = lex(text, language, schema.unwrap_or(&Schema::new()))?;
-            let unknown = lexed.unknown.iter().map(|name| unknown_field(name, schema.is_some()));
+            let lexed = lex(text, language, schema)?;
+            let unknown = lexed.unknown.iter().map(|name| unknown_field(name));
             let unknown: Vec<Warning> = unknown.collect();
             let (is_any, absent) = (query.syntax == Syntax::Any, lexed.unknown.clone());
-            match (Parser::read(lexed, is_any), schema) {
-                (Ok((parsed, warnings)), _) => (parsed, [warnings, unknown].concat()),
+            match Parser::read(lexed, is_any) {
+                Ok((parsed, warnings)) => (parsed, [warnings, unknown].concat()),
                 // As words, `-deleted:*` has no meaning to keep. So it stays a condition when the
                 // last value with that field has gone.
-                (Err(_), Some(schema)) if !absent.is_empty() => {
+                Err(_) if !absent.is_empty() => {
                     let mut schema = schema.clone();
                     schema.extend(absent.iter().map(|name| (name.clone(), Kinds::default())));
                     Parser::read(lex(text, language, &schema)?, is_any)?
                 }
-                (Err(error), _) => {
-                    let mut texts = vec![error.as_str()];
-                    texts.extend(unknown.iter().map(Warning::text));
-                    return Err(texts.join("; "));
-                }
+                Err(error) => return Err(error),
             }
         }
     };
@@ -126,16 +121,10 @@ pub(super) fn parse_typed(
 }
 
 /// The warning about a condition that was not read as one.
-pub(super) fn unknown_field(name: &str, supports_fields: bool) -> Warning {
-    if supports_fields {
-        Warning::MissingField(format!(
-            "no value has a field {name}, so `{name}:` was searched as words"
-        ))
-    } else {
-        Warning::Other(format!(
-            "`{name}:` was searched as words; fields need `peerage cluster upgrade`"
-        ))
-    }
+pub(super) fn unknown_field(name: &str) -> Warning {
+    Warning::MissingField(format!(
+        "no value has a field {name}, so `{name}:` was searched as words"
+    ))
 }
 
 pub(super) fn ends_word(character: char) -> bool {

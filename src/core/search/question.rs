@@ -33,7 +33,7 @@ impl Question {
         // Quotation marks mean nothing in a question.
         let mut warnings = lexed.warnings;
         warnings.retain(|warning| *warning != Warning::UnclosedQuote);
-        warnings.extend(lexed.unknown.iter().map(|name| unknown_field(name, true)));
+        warnings.extend(lexed.unknown.iter().map(|name| unknown_field(name)));
         let items = items(lexed.tokens);
         if !items.iter().any(|item| item.has_condition) {
             return Ok(Self { words: text.to_owned(), filter: String::new(), warnings });

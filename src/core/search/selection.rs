@@ -1,4 +1,4 @@
-//! What feature level 3 adds to a search: fields, filters, other orders, paging and counts.
+//! What refines a search: fields, filters, other orders, paging and counts.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,8 +21,8 @@ pub type Tally = BTreeMap<Bytes, u64>;
 /// Which matches an index returns, and in what order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selection {
-    /// `None` below feature level 3, where all the rest is empty too.
-    pub schema: Option<Schema>,
+    /// The fields that the query and the filters may name.
+    pub schema: Schema,
     pub choice: FieldChoice,
     /// Queries that every match must pass. They add nothing to its score.
     pub filters: Vec<String>,
@@ -47,7 +47,7 @@ pub enum Place {
     Last,
 }
 
-/// The findings that exist only at feature level 3.
+/// The findings about fields, orders and counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
     pub schema: Schema,
@@ -62,7 +62,7 @@ pub struct Details {
 
 impl Selection {
     pub fn parse(&self, query: &TextQuery, language: Language) -> Result<Query, String> {
-        query::parse_with(query, language, self.schema.as_ref()).map(|(query, _)| query)
+        query::parse_with(query, language, &self.schema).map(|(query, _)| query)
     }
 
     /// All filters as one query.

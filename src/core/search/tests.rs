@@ -37,7 +37,7 @@ pub(super) fn schema_of(values: &[&str]) -> Schema {
 }
 
 fn parse(query: &TextQuery, language: Language) -> Result<(Query, Vec<String>), String> {
-    parse_with(query, language, None)
+    parse_with(query, language, &Schema::new())
 }
 
 fn finds(name: &str, query: &TextQuery, text: &str) -> bool {

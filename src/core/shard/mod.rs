@@ -31,29 +31,29 @@ pub(crate) use consensus::HeldDecisions;
 pub use consensus::{AcceptedEntry, ShownRound};
 pub use dispatch::direct::{Declined, Direct};
 pub(crate) use dispatch::invariants::ShardCheck;
-pub use dispatch::review::{ShardLocksExt, ShardStatus};
+pub use dispatch::review::ShardStatus;
 pub use dispatch::{Shard, ShardConfig};
 pub use features::changes::{FeedBarrier, resetting_cursor, summarize_cursor};
 pub(crate) use features::forecast::{Forecast, Shortage};
 pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;
+pub use protocol::consensus::Envelope;
 pub(crate) use protocol::consensus::{
     Abridged, Append, Ballot, Basis, Body, Done, EntryId, FollowerProgress, Head, Job, KeyBasis,
     LogEntry, Phase, Task, VoterStatus, Window,
 };
-pub use protocol::consensus::{Envelope, EnvelopeExt};
 pub use protocol::content_check::ContentMessage;
 pub use protocol::ledger::Ledger;
 pub use protocol::listing::ListingMessage;
 pub use protocol::owners::Owner as LockOwner;
 pub(crate) use protocol::packer::{Packer, pack};
-pub use protocol::search::{SearchMessage, SearchMessageExt};
+pub use protocol::search::SearchMessage;
 pub use protocol::survey::SurveyMessage;
 pub use protocol::tracking::TrackingMessage;
 pub use protocol::{
     ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, ChunkRequest, Counters, HINT_BUCKET, Input, LEDGER_BUCKET,
-    Late, Message, Output, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, RelayExt,
-    ShardId, Stamp, TOKEN_TOMBSTONE_BUCKET, Ticket, UNDO_BUCKET, message,
+    Late, Message, Output, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, ShardId, Stamp,
+    TOKEN_TOMBSTONE_BUCKET, Ticket, UNDO_BUCKET, message,
 };
 pub(crate) use replica::partition::invariants::Stored;
 pub use replica::partition::locks::LockingIntent;

@@ -176,9 +176,6 @@ pub fn decode_unverified(bytes: &[u8]) -> Option<InspectedKind> {
     contents(&header, bytes.get(..header.bytes())?)?.into_iter().next()
 }
 
-#[doc(hidden)]
-pub use decode_unverified as decode_unproven;
-
 /// Encodes a record, leaving its WAL position and checksum unset.
 pub fn encode_record(record: &Record) -> Vec<u8> {
     let mut bytes = BytesMut::new();

@@ -402,13 +402,6 @@ impl WalBatch {
     }
 }
 
-impl Corruption {
-    /// Whether no corruption was found.
-    pub fn is_none(&self) -> bool {
-        self.regions.is_empty() && !self.unnamed
-    }
-}
-
 impl fmt::Display for CorruptRegion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {} bytes at offset {}: ", self.file, self.length, self.offset)?;
@@ -416,11 +409,15 @@ impl fmt::Display for CorruptRegion {
     }
 }
 
-#[easy_ext::ext(CorruptionExt)]
-pub impl Corruption {
+impl Corruption {
+    /// Whether no corruption was found.
+    pub fn is_none(&self) -> bool {
+        self.regions.is_empty() && !self.unnamed
+    }
+
     /// A number that is the same at the next start unless more is lost. `None` if that cannot be
     /// told, because the list of segments is lost too.
-    fn fingerprint(&self) -> Option<u64> {
+    pub fn fingerprint(&self) -> Option<u64> {
         // Recovery finds the regions in an order that changes as segments are compacted.
         let mut regions = BTreeSet::new();
         for region in &self.regions {

@@ -56,19 +56,11 @@ mod wal;
 
 pub use disk::{Disk, DiskDone, DiskError, DiskOp, FileName, IoId};
 pub use messages::{
-    CorruptRegion, Corruption, CorruptionExt, Event, ReadId, ReadRequest, Recovered,
-    RecoveredShard, WalBatch, WalConfig, WalError, WalNotification, WalStatus,
+    CorruptRegion, Corruption, Event, ReadId, ReadRequest, Recovered, RecoveredShard, WalBatch,
+    WalConfig, WalError, WalNotification, WalStatus,
 };
 pub use table::Store;
 pub(crate) use table::invariants::StoreCheck;
+pub use wal::Wal;
 pub use wal::invariants::WalCheck;
 pub use wal::reserve_bytes;
-pub use wal::{Wal, WalExt};
-
-// The released names.
-#[doc(hidden)]
-pub use self::{
-    CorruptRegion as DamagedRegion, Corruption as Damage, Wal as Log, WalBatch as LogBatch,
-    WalConfig as LogConfig, WalError as LogError, WalNotification as LogNote,
-    WalStatus as LogStatus,
-};

@@ -162,7 +162,7 @@ pub(super) fn session(text: &[u8]) -> Result<SessionToken, Fault> {
 
 /// Refuses a session whose clock has too many entries.
 pub(super) fn in_bounds(session: &SessionToken) -> Result<(), Fault> {
-    if session.is_overgrown() { Err(seen_too_much()) } else { Ok(()) }
+    if session.is_too_large() { Err(seen_too_much()) } else { Ok(()) }
 }
 
 fn seen_too_much() -> Fault {

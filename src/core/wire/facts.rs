@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Gauges;
 use crate::api::Consistency;
-use crate::cluster::{LayoutExt, View};
+use crate::cluster::View;
 use crate::config::Config;
 use crate::hash::BucketId;
 use crate::time::Now;
@@ -51,7 +51,7 @@ impl Facts<'_> {
     /// The level of a connection that has chosen none.
     pub(super) fn default_level(&self, bucket: BucketId) -> Consistency {
         let layout = self.view.layout.as_ref();
-        layout.map(|it| it.buckets.policy_in_effect(bucket).consistency()).unwrap_or_default()
+        layout.map(|it| it.buckets.policy_in_effect(bucket).level).unwrap_or_default()
     }
 
     /// The initial value of the `seq` counter: the start time in milliseconds x 4096. It therefore

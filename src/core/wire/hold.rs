@@ -7,8 +7,8 @@
 
 use super::discovery::{Discovery, master};
 use super::{Codec, Connection, Facts};
-use crate::api::{Capability, Port};
-use crate::cluster::{LayoutExt, Phase, RollbackStatus};
+use crate::api::Port;
+use crate::cluster::{Phase, RollbackStatus};
 use crate::hash::BucketId;
 use crate::limits::COMMAND_HOLD_MS;
 use crate::redis::commands::{self, Command, Control};
@@ -89,11 +89,7 @@ fn is_starting(facts: &Facts<'_>, port: Port) -> bool {
     if uptime_ms >= COMMAND_HOLD_MS || matches!(view.phase, Phase::Refused(_)) {
         return false;
     }
-    let needs_ports = port != Port::Client
-        && view
-            .layout
-            .as_ref()
-            .is_some_and(|layout| layout.supports(Capability::PortAdvertisements));
+    let needs_ports = port != Port::Client && view.layout.is_some();
     let awaits_member = view.members.iter().any(|(node, member)| {
         if member.reachable {
             needs_ports && !Discovery::of(facts.gauges).peers.contains_key(node)

@@ -28,7 +28,7 @@
 //! * `CLIENT TRACKING`: names only its keys, and redirects only to connections with its token.
 //! * `CLIENT LIST`, `KILL`, `UNBLOCK`: reach only connections with its token.
 //! * Redis `INFO`: only the sections server, persistence, memory, replication and cluster.
-//! * newline-JSON `INFO`: only `node_id`, `version`, `value_bytes_max` and `feature_level`.
+//! * newline-JSON `INFO`: only `node_id`, `version` and `value_bytes_max`.
 //! * connection settings, `CLUSTER`, `RING`, `COMMAND`, `CONFIG GET`, `SCRIPT LOAD` and `EXISTS`:
 //!   as for any token.
 //! * everything else, whatever the role: refused; for example `FLUSHALL`, `SCRIPT FLUSH`,

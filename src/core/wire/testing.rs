@@ -12,7 +12,7 @@ use crate::api::{
     Read, Replica, Reply, Request, Search, Settled, Standing, Verified, Written,
 };
 use crate::causality::{Actor, Dot, Entry, NodeId, PartitionClock, VersionVector};
-use crate::cluster::{Layout, Member, Phase, Recall, View};
+use crate::cluster::{Layout, Member, Phase, RollbackStatus, View};
 use crate::config::Config;
 use crate::hash::{Key, PartitionId, Token};
 use crate::time::{Hlc, Mono, Now};
@@ -125,7 +125,7 @@ impl World {
             name: "n1".to_string(),
             actor: None,
             phase,
-            recall: Recall::Whole,
+            recall: RollbackStatus::Whole,
             layout: self.node.layout.clone(),
             settled_at: None,
             members: self.node.members.clone(),

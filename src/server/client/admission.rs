@@ -9,7 +9,6 @@ use peerage_core::config::Config;
 use peerage_core::limits::{CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_RESERVED};
 
 use super::per_address::Origin;
-use crate::log_target::log;
 use crate::os::fd_limit;
 
 /// The connection limits.
@@ -62,8 +61,7 @@ impl Bounds {
         let left = shares.clients(shards).unwrap_or(0).saturating_sub(http_connections);
         let connections_max = config.connections_max.min(left);
         if connections_max < config.connections_max {
-            log!(
-                WARN,
+            tracing::warn!(
                 "the limit of {} open files allows {connections_max} clients instead of {}",
                 shares.limit,
                 config.connections_max

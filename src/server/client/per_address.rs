@@ -15,7 +15,6 @@ use peerage_core::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
 use peerage_core::time::Mono;
 
 use crate::data_dir::token_history::TokenHistory;
-use crate::log_target::log;
 
 /// A source address: an IPv4 address or an IPv6 /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -120,7 +119,7 @@ impl Failures {
         let before = failed.count;
         failed.count = failed.count.saturating_add(count);
         if before < AUTH_FAILURES_MAX && failed.count >= AUTH_FAILURES_MAX {
-            log!(WARN, addr = %origin.0, "too many failed AUTH attempts; refusing AUTH for a \
+            tracing::warn!(addr = %origin.0, "too many failed AUTH attempts; refusing AUTH for a \
                                               minute");
             // The lockout starts at the last failure.
             failed.since = now;

@@ -17,9 +17,7 @@ use peerage_core::api::Reply;
 use peerage_core::limits::PRESSURE_READ_BYTES;
 use peerage_core::time::{Mono, Now};
 use peerage_core::turn::Worker;
-use peerage_core::wire::{
-    self, ClientsCall, ClientsFound, ControlAnswer, ControlCall, Discovery, GaugesExt,
-};
+use peerage_core::wire::{self, ClientsCall, ClientsFound, ControlAnswer, ControlCall, Discovery};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -30,7 +28,6 @@ use super::large_writes::QueueEntry;
 use super::timeouts::TimeoutState;
 use super::transport::Transport;
 use super::{Client, Interest};
-use crate::log_target::log;
 use crate::os::rcv_lowat::LowWaterMark;
 use crate::panic;
 use crate::shared::Stage;
@@ -97,7 +94,7 @@ impl Shell {
         let stream = match TcpStream::from_std(stream) {
             Ok(stream) => stream,
             Err(error) => {
-                log!(WARN, %error, "a client disconnected while being handed to a shard");
+                tracing::warn!(%error, "a client disconnected while being handed to a shard");
                 self.release_permit(permit);
                 return;
             }

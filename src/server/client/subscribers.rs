@@ -17,7 +17,6 @@ use peerage_core::turn::Worker;
 use super::Client;
 use super::output::Body;
 use super::socket::ClientSocket;
-use crate::log_target::log;
 use crate::peer::publications;
 use crate::threads::shard::Shell;
 
@@ -152,8 +151,7 @@ impl Shell {
             self.disconnect(socket);
         }
         if !affected.is_empty() {
-            log!(WARN,
-                node = %self.shared.name, count = affected.len(),
+            tracing::warn!(node = %self.shared.name, count = affected.len(),
                 "disconnected subscribers, because published messages may not have reached them"
             );
         }
@@ -168,8 +166,7 @@ impl Shell {
     }
 
     pub(super) fn disconnect_for_memory(&self, socket: &ClientSocket) {
-        log!(WARN,
-            node = %self.shared.name,
+        tracing::warn!(node = %self.shared.name,
             "disconnected a subscriber, because too many messages were waiting to be read"
         );
         self.shared.stats.metrics.connections_pressed_out.increment();

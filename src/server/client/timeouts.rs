@@ -183,8 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn the_released_default_still_closes_an_unused_connection_after_a_minute() {
-        let first_request_ms = peerage_core::limits::FIRST_REQUEST_MS_DEFAULT;
+    fn an_unused_connection_is_closed_after_the_chosen_time() {
+        let first_request_ms = 60_000;
         let timeouts = Timeouts::of(&Config { first_request_ms, ..Config::default() });
         let (unused, mut state) =
             (Activity { calls: 0, received_bytes: 0, ..QUIET }, TimeoutState::new(Mono(0)));

@@ -23,7 +23,6 @@ use std::path::{Path, PathBuf};
 use rustix::io::Errno;
 use thiserror::Error;
 
-use crate::log_target::log;
 use identity::{Identity, IdentityError};
 
 /// Owner-only permissions, because the directory holds the private key.
@@ -132,7 +131,7 @@ impl Directory {
         let lock = lock(path, name.unwrap_or(otherwise))?;
         if let Err(error) = std::fs::set_permissions(path, Permissions::from_mode(MODE)) {
             // A volume often belongs to another user. What the node puts there is private anyway.
-            log!(WARN, "cannot restrict {} to this user: {error}", path.display());
+            tracing::warn!("cannot restrict {} to this user: {error}", path.display());
             make(&path.join("index"))?;
         }
         let wal = path.join("log");

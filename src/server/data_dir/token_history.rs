@@ -13,7 +13,6 @@ use std::sync::{Mutex, PoisonError};
 use peerage_core::api::Tokens;
 
 use super::Directory;
-use crate::log_target::log;
 
 /// The most digests that are kept: twice as many as fit into a tokens file.
 const DIGESTS_MAX: usize = 32_768;
@@ -33,7 +32,10 @@ impl TokenHistory {
         if let Err(error) = File::open(&path).and_then(read)
             && error.kind() != io::ErrorKind::NotFound
         {
-            log!(WARN, "cannot read {}, so old tokens count as guesses: {error}", path.display());
+            tracing::warn!(
+                "cannot read {}, so old tokens count as guesses: {error}",
+                path.display()
+            );
         }
         let history = Self { path, digests: Mutex::new(bytes.as_chunks::<32>().0.to_vec()) };
         history.add(tokens);
@@ -58,7 +60,7 @@ impl TokenHistory {
         drop(digests);
         if let Err(error) = replace(&self.path, all.as_flattened()) {
             let path = self.path.display();
-            log!(WARN, "cannot write {path}, so old tokens may count as guesses: {error}");
+            tracing::warn!("cannot write {path}, so old tokens may count as guesses: {error}");
         }
     }
 }

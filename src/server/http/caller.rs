@@ -10,13 +10,11 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::{Bytes, BytesMut};
 use peerage_core::api::access::scope::{AccessScope, forbidden};
-use peerage_core::api::{
-    Access, AccessChange, AccessExt, Denial, Fault, Reply, Request, Role, Tokens,
-};
+use peerage_core::api::{Access, AccessChange, Denial, Fault, Reply, Request, Role, Tokens};
 use peerage_core::cluster::ring::Status;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use peerage_core::wire::stats::RequestCounters;
-use peerage_core::wire::{self, ControlAnswer, ControlCall, ControlRequest, GaugesExt};
+use peerage_core::wire::{self, ControlAnswer, ControlCall, ControlRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -31,11 +31,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use peerage_core::cluster::ring::Status;
-use peerage_core::cluster::{LayoutSitesExt, SITE_DEFAULT, View};
+use peerage_core::cluster::{SITE_DEFAULT, View};
 use peerage_core::ordering::CollectMap;
 use peerage_core::shard::Divergence;
 use peerage_core::wire::stats::{Answered, Distribution};
-use peerage_core::wire::{Condition, GaugesExt, Readiness, SiteReport};
+use peerage_core::wire::{Condition, Readiness, SiteReport};
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
 
 use super::ShardMetrics;

@@ -6,12 +6,15 @@
 
 use std::path::{Path, PathBuf};
 
+use procfs_core::process::MountInfo;
+use procfs_core::{FromRead, ProcessCGroup, ProcessCGroups};
+
 /// What differs between the two versions.
 struct Version {
     /// The type of its file system.
     file_system: &'static str,
     /// The controller that names its hierarchy; version 2 has a single, unnamed one.
-    controller: &'static str,
+    controller: Option<&'static str>,
     /// Where it is usually mounted, relative to the root directory.
     usual_mount: &'static str,
     /// The files that hold limits. Above `memory.high` the kernel throttles the process.
@@ -21,13 +24,13 @@ struct Version {
 const VERSIONS: [Version; 2] = [
     Version {
         file_system: "cgroup",
-        controller: "memory",
+        controller: Some("memory"),
         usual_mount: "sys/fs/cgroup/memory",
         files: &["memory.limit_in_bytes"],
     },
     Version {
         file_system: "cgroup2",
-        controller: "",
+        controller: None,
         usual_mount: "sys/fs/cgroup",
         files: &["memory.max", "memory.high"],
     },
@@ -36,8 +39,10 @@ const VERSIONS: [Version; 2] = [
 /// The lowest limit in bytes, if there is one. `root` is the root directory.
 pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
     let text = |path: &Path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
-    let groups = text(Path::new("proc/self/cgroup"));
+    let groups = ProcessCGroups::from_file(root.join("proc/self/cgroup"));
+    let groups = groups.map(|groups| groups.0).unwrap_or_default();
     let mounts = text(Path::new("proc/self/mountinfo"));
+    let mounts: Vec<_> = mounts.lines().flat_map(MountInfo::from_line).collect();
     let mut limits = Vec::new();
     for version in &VERSIONS {
         for folder in version.folders(&groups, &mounts) {
@@ -54,32 +59,25 @@ pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
 
 impl Version {
     /// The folders of the process's group and of its ancestors, under every mount.
-    fn folders(&self, groups: &str, mounts: &str) -> Vec<PathBuf> {
-        let group = Path::new(groups.lines().find_map(|line| self.group(line)).unwrap_or("/"));
-        let mounts = mounts.lines().filter_map(|line| self.mount(line));
+    fn folders(&self, groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Vec<PathBuf> {
+        let group = groups.iter().find(|group| match self.controller {
+            Some(name) => group.controllers.iter().any(|it| it == name),
+            None => group.controllers.is_empty(),
+        });
+        let group = Path::new(group.map_or("/", |group| &group.pathname));
+        let mounts = mounts.iter().filter(|mount| {
+            mount.fs_type == self.file_system
+                && self.controller.is_none_or(|name| mount.super_options.contains_key(name))
+        });
+        let mounts =
+            mounts.flat_map(|it| it.mount_point.strip_prefix("/").map(|at| (&*it.root, at)));
         let mut folders = Vec::new();
-        for (top, mount) in mounts.chain([("/", self.usual_mount)]) {
+        for (top, mount) in mounts.chain([("/", Path::new(self.usual_mount))]) {
             if let Ok(below) = group.strip_prefix(top) {
-                folders.extend(below.ancestors().map(|path| Path::new(mount).join(path)));
+                folders.extend(below.ancestors().map(|path| mount.join(path)));
             }
         }
         folders
-    }
-
-    /// The group in a line of `/proc/self/cgroup`, if the line is about this hierarchy.
-    fn group<'a>(&self, line: &'a str) -> Option<&'a str> {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        controllers.split(',').any(|name| name == self.controller).then_some(group)
-    }
-
-    /// The mounted group and its mount point, if a line of `mountinfo` is about this hierarchy.
-    fn mount<'a>(&self, line: &'a str) -> Option<(&'a str, &'a str)> {
-        let (place, kind) = line.split_once(" - ")?;
-        let (mut place, mut kind) = (place.split(' ').skip(3), kind.split(' '));
-        let (file_system, mut options) = (kind.next()?, kind.nth(1)?.split(','));
-        let has_controller = self.controller.is_empty() || options.any(|it| it == self.controller);
-        let mount = (place.next()?, place.next()?.trim_start_matches('/'));
-        (file_system == self.file_system && has_controller).then_some(mount)
     }
 }
 

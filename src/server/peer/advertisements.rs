@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use peerage_core::api::Capability;
-use peerage_core::cluster::LayoutExt;
 use peerage_core::limits::SWEEP_MS;
 use peerage_core::wire::{Discovery, peer};
 use tokio::time::timeout;
@@ -20,11 +18,7 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
     loop {
         // A new view may have a new link.
         let _ = timeout(Duration::from_millis(SWEEP_MS), views.changed()).await;
-        let layout = views.borrow().layout.clone();
-        let Some(layout) = layout.filter(|layout| layout.supports(Capability::PortAdvertisements))
-        else {
-            continue;
-        };
+        let Some(layout) = views.borrow().layout.clone() else { continue };
         let links: Vec<_> = shared
             .peers
             .change(|peers| peers.values().filter_map(|it| it.control.clone()).collect());
@@ -36,7 +30,7 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
         drop(discovery);
         unproven.review(&shared, &links);
         sent.retain(|id, told| *told == own && links.iter().any(|link| link.id == *id));
-        for link in links.iter().filter(|link| link.protocol >= 5) {
+        for link in &links {
             if sent.contains_key(&link.id) {
                 continue;
             }

@@ -7,21 +7,23 @@
 //! ```
 //!
 //! If the nodes share a secret, they authenticate first (see `auth`), and the hello must come from
-//! the authenticated node.
+//! the authenticated node. A hello in another peer protocol is refused. Both sides then log the two
+//! protocols, and show them in their status.
 //!
 //! Replacing a link loses the messages on it, so a dialler that already has a control link to the
 //! answerer does not confirm. If two nodes confirm at once, each lane keeps the connection dialled
 //! by the smaller node id; both sides decide this independently. A connection from a newer
 //! generation of a node (after a restart) replaces all connections of the older one.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{Claim, Hello, Input, Refusal, Secret, split_zone};
-use peerage_core::wire::GaugesExt;
+use peerage_core::cluster::{Claim, Hello, Input, Secret, split_zone};
+use peerage_core::wire::ProtocolMismatch;
 use peerage_core::wire::peer::{self, Frame, FrameError, Greeting, Link as Lane};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -30,7 +32,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::auth::AuthStream;
 use super::links::{self, Link, LinkSocket, PeerLinks};
 use super::{auth, locations, transport};
-use crate::log_target::log;
 use crate::panic;
 use crate::threads::control::Control;
 use crate::threads::shard::Mail;
@@ -46,8 +47,6 @@ struct PeerConnection {
     stream: Stream,
     received: BytesMut,
     hello: Hello,
-    /// The version of the peer protocol that both ends speak.
-    protocol: u8,
     lane: Lane,
     dialer: NodeId,
     secret: Option<Secret>,
@@ -56,7 +55,6 @@ struct PeerConnection {
 /// What the dialler learns from a handshake.
 struct Greeted {
     hello: Hello,
-    protocol: u8,
     received: BytesMut,
     /// Whether the connection was left unconfirmed, because the nodes are already linked.
     is_spare: bool,
@@ -75,10 +73,10 @@ enum Registration {
 /// Dials a control link to `addr`, and returns the id of the node that answered.
 pub(crate) async fn dial(control: &Rc<Control>, addr: &str) -> Result<NodeId, String> {
     let (met, is_spare) = connect_and_handshake(control, addr, Lane::Control).await?;
-    let (node, hello, protocol) = (met.hello.node, met.hello.clone(), met.protocol);
+    let (node, hello) = (met.hello.node, met.hello.clone());
     match if is_spare { Registration::Spare } else { register(control, met) } {
         Registration::Registered(link) => {
-            control.on_link_up(hello, protocol, Some(addr.to_owned()));
+            control.step(Input::LinkUp { hello, dialed: Some(addr.to_owned()) });
             let lanes = control.shared.shard_count().min(LANES_MAX);
             for number in 0..u8::try_from(lanes).expect("there are at most four lanes") {
                 let (addr, lane) = (addr.to_owned(), Lane::Data(number));
@@ -88,33 +86,32 @@ pub(crate) async fn dial(control: &Rc<Control>, addr: &str) -> Result<NodeId, St
         }
         // The node is already linked, but the control plane learns that it has this address.
         Registration::Spare => {
-            control.on_link_up(hello, protocol, Some(addr.to_owned()));
+            control.step(Input::LinkUp { hello, dialed: Some(addr.to_owned()) });
         }
         Registration::Stale => return Err(String::from("an earlier process of the node answered")),
     }
     Ok(node)
 }
 
-/// Runs the handshake on an incoming connection.
-pub(crate) async fn answer(control: Rc<Control>, stream: TcpStream) {
+/// Runs the handshake on a connection that has come in from `ip`.
+pub(crate) async fn answer(control: Rc<Control>, stream: TcpStream, ip: IpAddr) {
     let handshake = async {
         let stream = transport::accept(control.shared.security.tls.as_deref(), stream).await?;
-        listen(&control, stream).await
+        listen(&control, stream, ip).await
     };
     let met = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(met)) => met,
         Ok(Err(reason)) => {
-            log!(DEBUG, node = %control.shared.name, reason, "handshake with a peer failed");
+            tracing::debug!(node = %control.shared.name, reason, "handshake with a peer failed");
             return;
         }
         Err(_) => return,
     };
-    let (hello, protocol, is_control) =
-        (met.hello.clone(), met.protocol, met.lane == Lane::Control);
+    let (hello, is_control) = (met.hello.clone(), met.lane == Lane::Control);
     if let Registration::Registered(_) = register(&control, met)
         && is_control
     {
-        control.on_link_up(hello, protocol, None);
+        control.step(Input::LinkUp { hello, dialed: None });
     }
 }
 
@@ -169,10 +166,10 @@ async fn connect_and_handshake(
         }
         let (claim, secret) = proven.map(|it| (it.claim, it.secret)).unzip();
         let greeting = handshake_as_dialer(control, &mut stream, received, claim, addr, lane);
-        let Greeted { hello, protocol, received, is_spare } =
+        let Greeted { hello, received, is_spare } =
             timeout_at(deadline, greeting).await.map_err(timed_out)??;
         let dialer = control.shared.identity.node;
-        let met = PeerConnection { stream, received, hello, protocol, lane, dialer, secret };
+        let met = PeerConnection { stream, received, hello, lane, dialer, secret };
         return Ok((met, is_spare));
     }
 }
@@ -191,22 +188,25 @@ async fn handshake_as_dialer(
         return Err(String::from("this node is still starting"));
     }
     say(stream, Frame::Hello(Greeting::new(lane, control.hello()))).await?;
-    let (protocol, hello) = match receive(stream, &mut received).await? {
-        Frame::HelloAck(handshake) => (agreed(&handshake)?, handshake.hello),
+    let hello = match receive(stream, &mut received).await? {
+        Frame::HelloAck(greeting) => greeting.hello,
         Frame::Refusal(refusal) => {
             let reason = refusal.to_string();
-            if dialed.is_some() {
+            if let Some(protocol) = peer::protocol_of_refusal(&refusal) {
+                let (addr, at) = (addr.to_owned(), control.shared.clock.mono());
+                report(control, ProtocolMismatch { addr, node: None, protocol, at });
+            } else if dialed.is_some() {
                 control.step(Input::Refused { dialed, refusal });
             }
             return Err(reason);
         }
         Frame::Hello(_) | Frame::Cluster(_) | Frame::Shard(_) => return Err(out_of_order()),
     };
-    if claim.is_some_and(|claim| !claim.is_of(&hello)) {
+    if claim.is_some_and(|claim| !claim.matches(&hello)) {
         return Err(identity_mismatch(&hello));
     }
     check_certificate(control, stream, &hello)?;
-    if let Err(refusal) = control.admit(&hello, protocol) {
+    if let Err(refusal) = control.admit(&hello) {
         // Best effort: the peer may be gone, and this side closes either way.
         let _ = say(stream, Frame::Refusal(refusal.clone())).await;
         if dialed.is_some() {
@@ -223,29 +223,51 @@ async fn handshake_as_dialer(
     if !is_spare {
         say(stream, Frame::HelloAck(Greeting::new(lane, control.hello()))).await?;
     }
-    Ok(Greeted { hello, protocol, received, is_spare })
+    Ok(Greeted { hello, received, is_spare })
 }
 
 /// The answerer's half of the handshake.
-async fn listen(control: &Rc<Control>, mut socket: Stream) -> Result<PeerConnection, String> {
+async fn listen(
+    control: &Rc<Control>,
+    mut socket: Stream,
+    ip: IpAddr,
+) -> Result<PeerConnection, String> {
     let (stream, mut received) = (&mut socket, BytesMut::new());
     let mut door = AuthStream { control, stream: stream.io(), received: &mut received };
     let proven = auth::prove_answering(&mut door).await.map_err(|closed| closed.to_string())?;
     let (claim, secret) = proven.map(|it| (it.claim, it.secret)).unzip();
-    let Frame::Hello(handshake) = receive(stream, &mut received).await? else {
-        return Err(out_of_order());
-    };
-    if !control.shared.security.exposure.admits_peers() {
+    let first = read_frame(stream, &mut received).await?;
+    let is_hello = matches!(first, Ok(Frame::Hello(_)) | Err(FrameError::OtherProtocol { .. }));
+    if is_hello && !control.shared.security.exposure.admits_peers() {
         control.shared.stats.metrics.strangers.increment();
         let _ = say(stream, Frame::Refusal(auth::no_peers())).await;
         return Err(auth::no_peers().to_string());
     }
-    let (protocol, lane, hello) = (agreed(&handshake)?, handshake.link, handshake.hello);
-    if claim.is_some_and(|claim| !claim.is_of(&hello)) {
+    let (lane, hello) = match first {
+        Ok(Frame::Hello(Greeting { link, hello, .. })) => (link, hello),
+        Ok(_) => return Err(out_of_order()),
+        Err(FrameError::OtherProtocol { protocol, hello }) => {
+            // Only a proven identity may put a member into the status.
+            let hello = hello.filter(|hello| {
+                claim.is_none_or(|claim| claim.matches(hello))
+                    && check_certificate(control, stream, hello).is_ok()
+            });
+            let node = hello.as_ref().map(|hello| hello.node);
+            let addr = hello.map_or_else(|| ip.to_string(), |hello| hello.cluster_addr);
+            let at = control.shared.clock.mono();
+            let mismatch = ProtocolMismatch { addr, node, protocol, at };
+            let refusal = mismatch.refusal(&control.hello().cluster_addr);
+            report(control, mismatch);
+            let _ = say(stream, Frame::Refusal(refusal.clone())).await;
+            return Err(refusal.to_string());
+        }
+        Err(error) => return Err(reject(stream, &error).await),
+    };
+    if claim.is_some_and(|claim| !claim.matches(&hello)) {
         return Err(identity_mismatch(&hello));
     }
     check_certificate(control, stream, &hello)?;
-    if let Err(refusal) = control.admit(&hello, protocol) {
+    if let Err(refusal) = control.admit(&hello) {
         let _ = say(stream, Frame::Refusal(refusal.clone())).await;
         if lane == Lane::Control {
             control.step(Input::NotAdmitted { hello, dialed: None });
@@ -259,7 +281,7 @@ async fn listen(control: &Rc<Control>, mut socket: Stream) -> Result<PeerConnect
     let (confirmation, dialer) = (receive(stream, &mut received).await?, hello.node);
     match confirmation {
         Frame::HelloAck(_) => {
-            Ok(PeerConnection { stream: socket, received, hello, protocol, lane, dialer, secret })
+            Ok(PeerConnection { stream: socket, received, hello, lane, dialer, secret })
         }
         Frame::Refusal(refusal) => {
             let reason = refusal.to_string();
@@ -278,8 +300,11 @@ fn check_certificate(control: &Control, stream: &Stream, hello: &Hello) -> Resul
     stream.is_of(&hello.cluster_addr).inspect_err(|reason| tls.log_failure(&hello.name, reason))
 }
 
-fn agreed(handshake: &Greeting) -> Result<u8, String> {
-    peer::agree(handshake.protocol_min, handshake.protocol_max).map_err(|error| error.to_string())
+/// Shows a mismatch in the status. The control plane logs it once, and holds back a bootstrap.
+fn report(control: &Rc<Control>, mismatch: ProtocolMismatch) {
+    let input = Input::Refused { dialed: Some(mismatch.addr.clone()), refusal: mismatch.warning() };
+    control.shared.stats.gauges.add_protocol_mismatch(mismatch);
+    control.step(input);
 }
 
 fn out_of_order() -> String {
@@ -298,17 +323,20 @@ async fn say(stream: &mut Stream, frame: Frame) -> Result<(), String> {
 }
 
 async fn receive(stream: &mut Stream, received: &mut BytesMut) -> Result<Frame, String> {
+    match read_frame(stream, received).await? {
+        Ok(frame) => Ok(frame),
+        Err(error) => Err(reject(stream, &error).await),
+    }
+}
+
+/// The next frame, or why it cannot be decoded. The outer error is that of the connection.
+async fn read_frame(
+    stream: &mut Stream,
+    received: &mut BytesMut,
+) -> Result<Result<Frame, FrameError>, String> {
     loop {
-        match peer::decode_greeting(received) {
-            Ok(Some(frame)) => return Ok(frame),
-            Ok(None) => {}
-            Err(error) => {
-                if let Some(refusal) = refusal_of(&error) {
-                    // Best effort: this side closes either way.
-                    let _ = say(stream, Frame::Refusal(refusal)).await;
-                }
-                return Err(error.to_string());
-            }
+        if let Some(decoded) = peer::decode_greeting(received).transpose() {
+            return Ok(decoded);
         }
         let count = stream.io().read_buf(received).await.map_err(|error| error.to_string())?;
         if count == 0 {
@@ -317,28 +345,21 @@ async fn receive(stream: &mut Stream, received: &mut BytesMut) -> Result<Frame, 
     }
 }
 
-/// The refusal to send for a handshake frame that cannot be decoded, if any.
-fn refusal_of(error: &FrameError) -> Option<Refusal> {
-    match error {
-        FrameError::NoCommonVersion { .. } => {
-            Some(Refusal { code: String::from("no_common_version"), text: error.to_string() })
-        }
-        FrameError::SecretAsked => Some(auth::no_secret()),
-        FrameError::TooLong { .. }
-        | FrameError::TooShort { .. }
-        | FrameError::Checksum
-        | FrameError::UnknownKind { .. }
-        | FrameError::UnknownVersion { .. }
-        | FrameError::Malformed { .. } => None,
+/// Answers a frame that cannot be decoded, if it has an answer, and returns the reason to close.
+async fn reject(stream: &mut Stream, error: &FrameError) -> String {
+    if *error == FrameError::SecretAsked {
+        // Best effort: this side closes either way.
+        let _ = say(stream, Frame::Refusal(auth::no_secret())).await;
     }
+    error.to_string()
 }
 
 /// Registers a connection as a link, unless a preferred one exists.
 fn register(control: &Rc<Control>, met: PeerConnection) -> Registration {
-    let PeerConnection { stream, received, hello, protocol, lane, dialer, secret } = met;
+    let PeerConnection { stream, received, hello, lane, dialer, secret } = met;
     let own_location = locations::own(control, &stream);
     let Ok(stream) = stream.detach() else { return Registration::Stale };
-    let mut link = Link::new(control.next_link(), &hello, lane, dialer, protocol);
+    let mut link = Link::new(control.next_link(), &hello, lane, dialer);
     (link.own_location, link.secret) = (own_location, secret);
     let (site, _) = split_zone(&hello.zone);
     if site != split_zone(&control.hello().zone).0 {
@@ -363,7 +384,7 @@ fn register(control: &Rc<Control>, met: PeerConnection) -> Registration {
     let seat = LinkSocket { link: Arc::clone(&link), stream, received };
     match lane {
         Lane::Control => {
-            log!(INFO, node = %control.shared.name, peer = %hello.name, "peer link is up");
+            tracing::info!(node = %control.shared.name, peer = %hello.name, "peer link is up");
             let task = links::serve(Arc::clone(&control.shared), seat);
             panic::spawn(&control.shared, "a control link", task);
         }
@@ -437,7 +458,7 @@ mod tests {
             partitions: 16,
             replicas: 3,
         };
-        Arc::new(Link::new(0, &hello, lane, dialer, peer::PROTOCOL_MAX))
+        Arc::new(Link::new(0, &hello, lane, dialer))
     }
 
     #[test]

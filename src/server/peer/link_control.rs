@@ -74,27 +74,24 @@ impl LinkControl {
     pub(crate) fn watch(&self) -> watch::Receiver<Groups> {
         self.groups.subscribe()
     }
-}
 
-#[easy_ext::ext(LinkControlExt)]
-pub impl LinkControl {
     /// Delays everything between sites. A link keeps the sites that it began with.
-    fn set_latency(&self, sites: &[Vec<String>], one_way: Duration) {
+    pub fn set_latency(&self, sites: &[Vec<String>], one_way: Duration) {
         self.sites.send_replace(Groups::new(sites));
         self.latency.send_replace(one_way);
     }
 
     /// Holds back what one node sends to another, until the network is healed.
-    fn cut_one_way(&self, from: &str, to: &str) {
+    pub fn cut_one_way(&self, from: &str, to: &str) {
         self.one_way.send_modify(|cuts| _ = cuts.insert((from.to_owned(), to.to_owned())));
     }
 
     /// Stops the control thread and the shards of a node. It must be resumed before it can end.
-    fn pause(&self, node: &str, shards: u16) {
+    pub fn pause(&self, node: &str, shards: u16) {
         self.pauses.pause(node, usize::from(shards) + 1);
     }
 
-    fn resume(&self, node: &str) {
+    pub fn resume(&self, node: &str) {
         self.pauses.resume(node);
     }
 }

@@ -29,7 +29,6 @@ use super::delay::Delayed;
 use super::publications::{self, Publications};
 use super::queue::Queue;
 use super::woken::when_woken;
-use crate::log_target::log;
 use crate::metrics::Counter;
 use crate::os::clock::Clock;
 use crate::shared::Shared;
@@ -74,8 +73,6 @@ pub(crate) struct Link {
     pub(crate) lane: peer::Link,
     /// The node that dialled the connection.
     pub(crate) dialer: NodeId,
-    /// The version of the peer protocol that its two ends agreed on.
-    pub(crate) protocol: u8,
     /// The bits of the conditions last sent to the peer, and last received from it.
     pub(crate) conditions_sent: AtomicU16,
     pub(crate) conditions_received: AtomicU16,
@@ -139,8 +136,8 @@ struct Chunk {
 }
 
 impl Outgoing {
-    pub(crate) fn new(has_publications: bool, feature_level: Option<u32>) -> Self {
-        Self { bundler: Bundler::new(feature_level), chunks: BTreeMap::new(), has_publications }
+    pub(crate) fn new(has_publications: bool) -> Self {
+        Self { bundler: Bundler::new(), chunks: BTreeMap::new(), has_publications }
     }
 
     /// Adds a message for `to`.
@@ -150,13 +147,13 @@ impl Outgoing {
         }
         let chunk = self.chunks.entry(to).or_default();
         let is_publication = self.has_publications && message.is_publication();
-        match peer::encode(&Frame::Shard(message.into()), &mut chunk.frames) {
+        match peer::encode(&Frame::Shard(message), &mut chunk.frames) {
             Ok(()) => {
                 chunk.messages += 1;
                 chunk.publications += u64::from(is_publication);
             }
             // Request limits should keep every message below the frame limit.
-            Err(error) => log!(ERROR, %error, "a message was dropped"),
+            Err(error) => tracing::error!(%error, "a message was dropped"),
         }
     }
 }
@@ -192,7 +189,7 @@ impl Peers {
                     shared.stats.metrics.messages_dropped.increment();
                 }
             }
-            Err(error) => log!(ERROR, %error, "a message was dropped"),
+            Err(error) => tracing::error!(%error, "a message was dropped"),
         });
         if published.count > 0 {
             self.publications.add_own(shard, now, published);
@@ -278,13 +275,7 @@ impl PeerLinks {
 
 impl Link {
     /// A link that is not served yet.
-    pub(crate) fn new(
-        id: u64,
-        hello: &Hello,
-        lane: peer::Link,
-        dialer: NodeId,
-        protocol: u8,
-    ) -> Self {
+    pub(crate) fn new(id: u64, hello: &Hello, lane: peer::Link, dialer: NodeId) -> Self {
         Self {
             id,
             node: hello.node,
@@ -292,7 +283,6 @@ impl Link {
             generation: hello.generation,
             lane,
             dialer,
-            protocol,
             conditions_sent: AtomicU16::new(0),
             conditions_received: AtomicU16::new(0),
             usage: PeerUsage::default(),
@@ -307,10 +297,9 @@ impl Link {
         }
     }
 
-    /// Queues whole control frames of the newest protocol version, ahead of all data. Returns
-    /// whether they were queued.
+    /// Queues whole control frames, ahead of all data. Returns whether they were queued.
     pub(crate) fn push(&self, frames: Bytes) -> bool {
-        let is_queued = self.prepare(frames).is_some_and(|it| self.queue().push_control(it));
+        let is_queued = !self.is_closed() && self.queue().push_control(frames);
         self.wakeup.notify_one();
         is_queued
     }
@@ -323,14 +312,16 @@ impl Link {
         count: Option<Bytes>,
         frames: Bytes,
     ) -> bool {
-        let Some(frames) = self.prepare(frames) else { return false };
+        if frames.is_empty() || self.is_closed() {
+            return false;
+        }
         let mut queue = self.queue();
         queue.count_in(&shared.memory.links);
         if !queue.has_room(now, shared.memory.budget().total) {
             return false;
         }
         let was_idle = queue.bytes() == 0;
-        if let Some(count) = count.filter(|_| self.protocol >= publications::PROTOCOL) {
+        if let Some(count) = count {
             queue.push_data(now, count);
         }
         queue.push_data(now, frames);
@@ -343,13 +334,6 @@ impl Link {
             self.wakeup.notify_one();
         }
         true
-    }
-
-    /// The frames in the protocol version of this link, if it can send any of them.
-    fn prepare(&self, frames: Bytes) -> Option<Bytes> {
-        let is_older = self.protocol < peer::PROTOCOL_MAX;
-        let frames = if is_older { peer::to_version(self.protocol, &frames) } else { frames };
-        (!frames.is_empty() && !self.is_closed()).then_some(frames)
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -433,9 +417,7 @@ async fn write(link: &Link, mut writer: impl AsyncWrite + Unpin) -> io::Error {
         }
         if let Some(traffic) = &link.other_site {
             let bytes: usize = chunks.iter().map(Bytes::len).sum();
-            if link.protocol >= 3 {
-                chunks = peer::compress(&chunks);
-            }
+            chunks = peer::compress(&chunks);
             traffic.add(bytes as u64, chunks.iter().map(|chunk| chunk.len() as u64).sum());
         }
         for chunks in chunks.chunks_mut(WRITE_PARTS_MAX) {
@@ -614,7 +596,6 @@ impl<'a> FramesByThread<'a> {
         match frame {
             Frame::Cluster(message) => self.control.push(message),
             Frame::Shard(message) => {
-                let message = Message::from(message);
                 if let Some(last) = self.published.filter(|_| message.is_publication()) {
                     self.advance(Published { count: last.count.saturating_add(1), ..last });
                 }
@@ -683,7 +664,7 @@ mod tests {
             partitions: 16,
             replicas: 3,
         };
-        Link::new(7, &hello, lane, NodeId([1; 16]), peer::PROTOCOL_MAX)
+        Link::new(7, &hello, lane, NodeId([1; 16]))
     }
 
     #[test]

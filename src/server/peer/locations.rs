@@ -13,9 +13,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use peerage_core::api::Capability;
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::LayoutExt;
+use peerage_core::cluster::Phase;
 use peerage_core::limits::{NODES_MAX, SWEEP_MS};
 use peerage_core::wire::peer::{self, Location};
 use tokio::time::sleep;
@@ -77,13 +76,13 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
 
 /// The control links that may carry locations.
 fn links_to_members(shared: &Shared) -> Vec<Arc<Link>> {
-    let layout = shared.view.borrow().layout.clone();
-    let Some(layout) = layout.filter(|layout| layout.supports(Capability::PeerLocations)) else {
+    let view = Arc::clone(&shared.view.borrow());
+    if matches!(view.phase, Phase::Unborn(_)) {
         return Vec::new();
-    };
+    }
     shared.peers.change(|peers| {
         let links = peers.values().filter_map(|links| links.control.clone());
-        links.filter(|link| link.protocol >= 3 && layout.roles.contains_key(&link.node)).collect()
+        links.filter(|link| view.members.contains_key(&link.node)).collect()
     })
 }
 

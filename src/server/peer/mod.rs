@@ -14,5 +14,3 @@ mod rotation;
 pub(super) mod seeds;
 mod transport;
 mod woken;
-
-pub use link_control::LinkControlExt;

@@ -25,8 +25,6 @@ use super::links::Link;
 use crate::shared::Shared;
 use crate::threads::shard::Mail;
 
-/// The first version of the peer protocol with these counts.
-pub(super) const PROTOCOL: u8 = 5;
 /// The pause between two looks for counts that a peer does not have yet.
 const ANNOUNCE_PAUSE: Duration = Duration::from_millis(200);
 
@@ -187,7 +185,6 @@ fn links_for(shared: &Shared, shard: ShardId) -> Vec<(Arc<Link>, bool)> {
             .values()
             .flat_map(|links| [(links.lane_of(shard), true), (links.control.clone(), false)])
             .filter_map(|(link, is_in_order)| Some((link?, is_in_order)))
-            .filter(|(link, _)| link.protocol >= PROTOCOL)
             .collect()
     })
 }

@@ -3,8 +3,6 @@
 //! Nothing but the handshake depends on the secret, and a new handshake would lose the messages in
 //! flight. So a node proves over its open links, in its advertisement, which secrets it has now. A
 //! proof names its sender and its receiver, so that the receiver cannot use it as its own.
-//!
-//! Below feature level 5 there are no advertisements, and an open link outlives its secret.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +16,6 @@ use peerage_core::wire::Discovery;
 use ring::hmac::{self, HMAC_SHA256};
 
 use super::links::Link;
-use crate::log_target::log;
 use crate::shared::Shared;
 
 const DOMAIN: &[u8] = b"peerage cluster secret, open link 1";
@@ -37,8 +34,7 @@ impl UnprovenLinks {
             if now.ms_since(since) < RETIRED_SECRET_MS {
                 self.0.insert(link.id, since);
             } else {
-                log!(WARN,
-                    node = %shared.name, peer = %link.name,
+                tracing::warn!(node = %shared.name, peer = %link.name,
                     "closing the link: the peer has none of this node's cluster secrets"
                 );
                 link.close();

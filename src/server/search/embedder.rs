@@ -10,13 +10,12 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use peerage_core::api::search::Embedder;
 use peerage_core::hash::Fingerprint;
 use peerage_core::search::protocol::{Asker, Embedding, IndexAnswer};
-use peerage_core::shard::{SearchMessage, SearchMessageExt};
+use peerage_core::shard::SearchMessage;
 
 use super::model::{Model, Settings};
 use super::thread::{IndexQueue, post};
 use super::vectors::{Vector, VectorId};
 use super::{guarded, to_score};
-use crate::log_target::log;
 use crate::shared::Shared;
 
 /// The files of a model.
@@ -104,7 +103,7 @@ impl Worker<'_> {
     fn vector(&mut self, id: VectorId, text: &str) -> Vector {
         let vector = self.embed(id.embedder(), text).map(|embedding| embedding.vector);
         Vector::quantized(&vector.unwrap_or_else(|error| {
-            log!(WARN, "a value cannot be found by meaning: {error}");
+            tracing::warn!("a value cannot be found by meaning: {error}");
             vec![0; self.model.as_ref().map_or(0, |(model, _)| model.dimensions())]
         }))
     }

@@ -27,7 +27,6 @@ use super::overflow::Overflow;
 use super::ranking::Reading;
 use super::segment::Segment;
 use super::vectors::Vectors;
-use crate::log_target::log;
 
 /// Changes whenever the schema or the analysis of text does, so that older indexes are rebuilt.
 const FORMAT: u8 = 3;
@@ -99,8 +98,8 @@ impl Engine {
         let _ = fs::remove_file(folder.join("checkpoint"));
         match saved.map(|saved| super::guarded(|| engine.resume(&saved))) {
             Ok(Ok(Some(checkpoint))) => return (engine, checkpoint),
-            Ok(Ok(None)) => log!(INFO, "the search index has an older format and is rebuilt"),
-            Ok(Err(error)) => log!(WARN, "the search index is damaged and is rebuilt: {error}"),
+            Ok(Ok(None)) => tracing::info!("the search index has an older format and is rebuilt"),
+            Ok(Err(error)) => tracing::warn!("the search index is damaged and is rebuilt: {error}"),
             Err(_not_stopped_in_order) => {}
         }
         engine.reset();

@@ -1,7 +1,7 @@
 //! The tantivy index against the scanned map of the simulator and against the BM25 formula, and the
 //! file of vectors.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use peerage_core::api::search::fields::{FieldChoice, Sort};
 use peerage_core::api::search::{Embedder, IndexKind, IndexSettings, Language, Syntax, TextQuery};
@@ -85,7 +85,7 @@ fn tantivy_finds_what_a_scan_finds_and_scores_do_not_depend_on_the_cover() {
         naive.clear(slot).and_then(|()| naive.commit()).unwrap();
         for _ in 0..30 {
             let (query, now) = (random_query(&mut random), [9, 10, 25][random.random_range(0..3)]);
-            if parse_with(&query, settings().language, None).is_err() {
+            if parse_with(&query, settings().language, &BTreeMap::new()).is_err() {
                 continue;
             }
             let found = search(&mut engine, &[scope(0..4, now)], &query);
@@ -157,7 +157,7 @@ fn tantivy_filters_sorts_pages_and_counts_as_a_scan_does() {
         };
         let names = Task::Fields(["a", "b", "b.c", "d"].map(String::from).into());
         both(&Scope { prefixes: vec!["11".into()], ..scope(0..3, 15) }, &names);
-        let schema = Some(both(&scope(0..3, 15), &names).schema);
+        let schema = both(&scope(0..3, 15), &names).schema;
         for text in &queries {
             let sort = ["a", "-a", "-b.c", "_key", "-_key", "d"][random.random_range(0..6)];
             let filter = random.random_bool(0.3).then(|| queries[random.random_range(0..14)]);

@@ -14,9 +14,9 @@ use std::time::Duration;
 use peerage_core::limits::INDEX_QUEUE_BYTES_MAX;
 use peerage_core::search::protocol::IndexAnswer;
 use peerage_core::search::{Inbox, Indexer, Job, Outgoing, Work};
-use peerage_core::shard::{Input, Message, SearchMessage, SearchMessageExt};
+use peerage_core::shard::{Input, Message, SearchMessage};
 use peerage_core::time::Mono;
-use peerage_core::wire::{GaugesExt, IndexStatus};
+use peerage_core::wire::IndexStatus;
 use tantivy::schema::Value;
 use tantivy::{DocAddress, TantivyDocument};
 
@@ -25,7 +25,6 @@ use super::engine::{Engine, text};
 use super::guarded;
 use super::segment::Segment;
 use super::vectors::{VectorId, Vectors};
-use crate::log_target::log;
 use crate::memory::Budget;
 use crate::shared::Shared;
 use crate::threads::shard::Mail;
@@ -162,7 +161,7 @@ pub(crate) fn run(shared: &Arc<Shared>, folder: &Path, model_dir: PathBuf) {
     if shared.index.is_stopping_in_order.load(Ordering::SeqCst)
         && let Err(error) = guarded(|| thread.save())
     {
-        log!(WARN, "the search index will be rebuilt at the next start: {error}");
+        tracing::warn!("the search index will be rebuilt at the next start: {error}");
     }
     if let Some((requests, embedder)) = thread.embedder {
         drop(requests);
@@ -309,7 +308,7 @@ impl IndexThread<'_> {
         let (has_failed, lacks_model) = (error.is_some(), self.model_error.is_some());
         let error = error.or_else(|| self.model_error.clone());
         if let Some(error) = error.as_ref().filter(|_| error != self.logged_error) {
-            log!(WARN, node = %self.shared.name, "search index: {error}");
+            tracing::warn!(node = %self.shared.name, "search index: {error}");
         }
         self.logged_error = error;
         let (current, partitions) = self.indexer.progress();

@@ -15,7 +15,6 @@ use peerage_core::api::search::{Embedder, Score};
 use peerage_core::hash::Fingerprint;
 
 use super::to_score;
-use crate::log_target::log;
 
 /// Names the vector of a text under one embedder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -160,7 +159,7 @@ impl Vectors {
     }
 
     fn keep(&mut self, file: io::Result<File>) {
-        let warn = |error| log!(WARN, "cannot write {}: {error}", self.path.display());
+        let warn = |error| tracing::warn!("cannot write {}: {error}", self.path.display());
         self.file = file.map_err(warn).ok();
         if self.file.is_none() {
             // A draft would keep a full disk full. There may be none.

@@ -7,7 +7,7 @@ use peerage_core::cluster::{AuthMessage, Nonce, Secret};
 use peerage_core::limits::PENDING_HANDSHAKES_MAX;
 
 use super::*;
-use crate::{Extras, TlsMode, TlsOptions, check_settings};
+use crate::{TlsMode, TlsOptions, check_settings};
 
 fn secret(byte: u8) -> Secret {
     Secret::new([byte; 32])
@@ -39,7 +39,11 @@ fn pair(folder: &Path, secrets: [Option<Secret>; 2]) -> [Node; 2] {
             ..config(&folder.join(format!("n{index}")), vec![seed])
         };
         index += 1;
-        Node::start(config, NodeOptions { secret, ..NodeOptions::default() }).unwrap()
+        Node::start(
+            config,
+            NodeOptions { secrets: Vec::from_iter(secret), ..NodeOptions::default() },
+        )
+        .unwrap()
     })
 }
 
@@ -86,7 +90,7 @@ fn silent_connections_to_the_cluster_port_are_bounded_and_block_no_peer() {
                 vec![format!("127.0.0.1:{}", ports[3 - index])],
             )
         };
-        Node::start(config, NodeOptions { secret: Some(secret(1)), ..NodeOptions::default() })
+        Node::start(config, NodeOptions { secrets: vec![secret(1)], ..NodeOptions::default() })
     };
     let first = start(0).unwrap();
     let silent: Vec<TcpStream> = (0..PENDING_HANDSHAKES_MAX + TOO_MANY)
@@ -124,7 +128,7 @@ fn an_unauthenticated_peer_learns_nothing_about_the_node() {
     let folder = tempfile::tempdir().unwrap();
     let config = config(&folder.path().join("keeper"), vec![]);
     let node =
-        Node::start(config, NodeOptions { secret: Some(secret(1)), ..NodeOptions::default() });
+        Node::start(config, NodeOptions { secrets: vec![secret(1)], ..NodeOptions::default() });
     let node = node.unwrap();
     wait_until(&node, "birth", is_ready);
     let refusal = told(&node, b"nothing that anybody says");
@@ -179,8 +183,8 @@ fn a_public_node_starts_only_with_a_secret_tokens_and_tls() {
     let unknown = Config { host, ..config(&folder.path().join("n1"), vec![]) };
     let config = Config { advertise_host: Some(String::from("127.0.0.1")), ..unknown.clone() };
     let tokens = Some(Arc::new(Tokens::parse(&Grant::of("t", Role::Read, "t").line()).unwrap()));
-    let both = NodeOptions { secret: Some(secret(1)), tokens, ..NodeOptions::default() };
-    let half = NodeOptions { secret: None, ..both.clone() };
+    let both = NodeOptions { secrets: vec![secret(1)], tokens, ..NodeOptions::default() };
+    let half = NodeOptions { secrets: Vec::new(), ..both.clone() };
     let error = Node::start(config.clone(), half.clone()).unwrap_err();
     assert!(error.to_string().contains("this node has no cluster secret"), "{error}");
     let error = Node::start(unknown, both.clone()).unwrap_err();
@@ -188,7 +192,7 @@ fn a_public_node_starts_only_with_a_secret_tokens_and_tls() {
     let error = Node::start(config.clone(), both.clone()).unwrap_err();
     assert!(error.to_string().contains("--tls-mode off"), "{error}");
     let tls = TlsOptions { mode: Some(TlsMode::Off), ..TlsOptions::default() };
-    check_settings(&config, &both, &Extras { tls, ..Extras::default() }).unwrap();
+    check_settings(&config, &NodeOptions { tls, ..both }).unwrap();
     Node::start(Config { insecure_i_know: true, ..config }, half).unwrap().kill();
 }
 

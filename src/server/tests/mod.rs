@@ -2,6 +2,7 @@
 
 mod access;
 mod hostile;
+mod other_protocol;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,9 +10,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use peerage_core::cluster::{Hello, LayoutHash, Phase, View};
+use peerage_core::cluster::{Phase, View};
 use peerage_core::config::Config;
-use peerage_core::wire::peer::{self, Frame, Greeting};
+use peerage_core::wire::peer::{self, Frame};
 
 use super::*;
 
@@ -304,36 +305,4 @@ fn an_invalid_handshake_closes_only_its_link() {
     }
     assert_eq!(LineClient::to(node.client_addr()).ask("SET k v"), "+OK");
     assert_eq!(node.failed(), None);
-}
-
-#[test]
-fn a_peer_without_a_common_version_is_told_both_ranges() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = start(&folder.path().join("n1"), vec![], &LinkControl::default());
-    let hello = Hello {
-        node: node.id(),
-        public_key: [0; 32],
-        name: String::from("future"),
-        zone: String::new(),
-        generation: 1,
-        cluster_addr: String::new(),
-        client_addr: String::new(),
-        cluster: None,
-        layout_epoch: 0,
-        layout_hash: LayoutHash::default(),
-        partitions: 16,
-        replicas: 3,
-    };
-    let handshake =
-        Greeting { protocol_min: 98, protocol_max: 99, link: peer::Link::Control, hello };
-    let mut frame = BytesMut::new();
-    peer::encode(&Frame::Hello(handshake), &mut frame).unwrap();
-    let mut stream = TcpStream::connect(node.cluster_addr()).unwrap();
-    stream.set_read_timeout(Some(TIMEOUTS)).unwrap();
-    stream.write_all(&frame).unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).unwrap();
-    let mut answer = BytesMut::from(&answer[..]);
-    let Ok(Some(Frame::Refusal(refusal))) = peer::decode(&mut answer) else { panic!("{answer:?}") };
-    assert!(refusal.text.contains("98 to 99"), "{refusal}");
 }

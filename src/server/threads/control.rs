@@ -18,15 +18,14 @@ use peerage_core::api::search::Definition;
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::message::CODE_REMOVED;
 use peerage_core::cluster::{
-    Claim, Cluster, ClusterExt, Hello, Input, LayoutRingExt, Message, Output, Phase, Recall,
-    Severity, View,
+    Claim, Cluster, Hello, Input, Message, Output, Phase, Refusal, RollbackStatus, Severity, View,
 };
 use peerage_core::hash::PartitionId;
 use peerage_core::limits::KEEPALIVE_MS;
 use peerage_core::shard::{Seq, ShardId};
 use peerage_core::turn::HeldBack;
+use peerage_core::wire::ControlRequest;
 use peerage_core::wire::peer::{self, Frame};
-use peerage_core::wire::{ControlRequest, GaugesExt};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use socket2::{SockRef, TcpKeepalive};
@@ -40,7 +39,6 @@ use super::shard::Mail;
 use crate::client::per_address::Origin;
 use crate::client::reject::Rejections;
 use crate::data_dir::restored;
-use crate::log_target::log;
 use crate::os::notsent_lowat;
 use crate::peer::links::{Link, Peers};
 use crate::peer::pending::PendingPeers;
@@ -210,11 +208,13 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
 }
 
 /// The only member of a cluster has no peers to ask, so it could serve reads at once, but it can
-/// write only when the epoch of this start is durable. Its clients wait in the backlog until then.
+/// write only when the epoch of this start is durable. Its clients wait in the backlog until then,
+/// and while it upgrades its layout.
 async fn wait_for_epoch_if_alone(shared: &Shared) {
     let awaits_epoch = |view: &View| {
         let is_alone = view.layout.as_ref().is_some_and(|layout| layout.roles.len() == 1);
-        is_alone && view.actor.is_none() && view.recall != Recall::Asking
+        let upgrades_alone = matches!(view.phase, Phase::Upgrading(_)) && view.members.is_empty();
+        upgrades_alone || is_alone && view.actor.is_none() && view.recall != RollbackStatus::Asking
     };
     let mut views = shared.view.subscribe();
     tokio::select! {
@@ -329,13 +329,12 @@ async fn warn_each_minute(shared: Arc<Shared>) {
         minutes.tick().await;
         let tls = shared.security.tls.as_deref().inspect(|tls| tls.forget_failures());
         for warning in shared.security.exposure.warnings(tls.is_some_and(Tls::is_required)) {
-            log!(WARN, node = %shared.name, "{warning}");
+            tracing::warn!(node = %shared.name, "{warning}");
         }
         let strangers = shared.stats.metrics.strangers.count();
         if strangers > announced {
             let count = strangers - announced;
-            log!(WARN,
-                node = %shared.name,
+            tracing::warn!(node = %shared.name,
                 "connections to the cluster port that failed authentication: {count}"
             );
             announced = strangers;
@@ -343,8 +342,7 @@ async fn warn_each_minute(shared: Arc<Shared>) {
         let evicted = shared.stats.metrics.strangers_pushed_out.count();
         if evicted > told_pushed_out {
             let count = evicted - told_pushed_out;
-            log!(WARN,
-                node = %shared.name,
+            tracing::warn!(node = %shared.name,
                 "unauthenticated connections to the cluster port closed because too many were \
                  pending: {count}"
             );
@@ -402,7 +400,7 @@ async fn accept_peers(control: Rc<Control>, listener: TcpListener) {
         if has_pushed {
             control.shared.stats.metrics.strangers_pushed_out.increment();
         }
-        let handshake = handshake::answer(Rc::clone(&control), stream);
+        let handshake = handshake::answer(Rc::clone(&control), stream, addr.ip());
         panic::spawn(&control.shared, "a greeting", async move {
             tokio::select! {
                 biased;
@@ -424,7 +422,7 @@ pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
             }
             Err(error) if is_connection_error(&error) => {}
             Err(error) => {
-                log!(WARN, %error, "cannot accept a connection");
+                tracing::warn!(%error, "cannot accept a connection");
                 sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
             }
         }
@@ -450,7 +448,7 @@ impl Control {
         if mark != old_mark
             && let Err(error) = restored::store(&self.shared.config.data_dir, mark)
         {
-            log!(WARN, "{error}; add --restored to the next start of this node");
+            tracing::warn!("{error}; add --restored to the next start of this node");
         }
         if !output.records.is_empty() {
             self.shared.wal.put_control(std::mem::take(&mut output.records));
@@ -462,8 +460,8 @@ impl Control {
         self.send(ready);
         for (severity, text) in output.notices.drain(..) {
             match severity {
-                Severity::Info => log!(INFO, node = %self.shared.name, "{text}"),
-                Severity::Warning => log!(WARN, node = %self.shared.name, "{text}"),
+                Severity::Info => tracing::info!(node = %self.shared.name, "{text}"),
+                Severity::Warning => tracing::warn!(node = %self.shared.name, "{text}"),
             }
         }
         for node in output.reset.drain(..) {
@@ -543,7 +541,9 @@ impl Control {
                     shared.fail(Failure { text, exit_code: 0 });
                 });
             }
-            Phase::Member | Phase::Unborn(_) => self.shared.fail(Failure { text, exit_code: 1 }),
+            Phase::Member | Phase::Unborn(_) | Phase::Upgrading(_) => {
+                self.shared.fail(Failure { text, exit_code: 1 });
+            }
         }
     }
 
@@ -556,12 +556,6 @@ impl Control {
     /// Asks the control plane something.
     pub(crate) fn inspect<T>(&self, ask: impl FnOnce(&Cluster) -> T) -> T {
         ask(&self.cluster.borrow())
-    }
-
-    /// A handshake has succeeded, in this version of the peer protocol.
-    pub(crate) fn on_link_up(self: &Rc<Self>, hello: Hello, protocol: u8, dialed: Option<String>) {
-        self.cluster.borrow_mut().set_peer_protocol(hello.node, protocol);
-        self.step(Input::LinkUp { hello, dialed });
     }
 
     /// This node's handshake message.
@@ -581,12 +575,8 @@ impl Control {
     }
 
     /// Whether the control plane admits the peer that sent `hello`.
-    pub(crate) fn admit(
-        &self,
-        hello: &Hello,
-        protocol: u8,
-    ) -> Result<(), peerage_core::cluster::Refusal> {
-        self.cluster.borrow().admit_version(hello, protocol)
+    pub(crate) fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+        self.cluster.borrow().admit(hello)
     }
 
     /// The number of a new link.
@@ -611,7 +601,7 @@ impl Control {
                     link.is_some_and(|link| link.push(bytes.freeze()))
                 }
                 Err(error) => {
-                    log!(ERROR, %error, "a control plane message was dropped");
+                    tracing::error!(%error, "a control plane message was dropped");
                     false
                 }
             };
@@ -625,8 +615,7 @@ impl Control {
         let was_control = self.shared.peers.remove(link);
         self.links_changed.notify_waiters();
         if was_control {
-            log!(INFO,
-                node = %self.shared.name, peer = %link.name, reason, "peer link is down"
+            tracing::info!(node = %self.shared.name, peer = %link.name, reason, "peer link is down"
             );
             self.step(Input::LinkDown { node: link.node });
         }

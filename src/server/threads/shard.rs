@@ -26,7 +26,7 @@ use peerage_core::store::{DiskDone, ReadId, ReadRequest, WalNotification};
 use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
 use peerage_core::turn::{Turn, Worker, WorkerLimits};
 use peerage_core::wire::stats::RequestCounters;
-use peerage_core::wire::{self, Discovery, Facts, GaugesExt, SentinelWatch, Throttle};
+use peerage_core::wire::{self, Discovery, Facts, SentinelWatch, Throttle};
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, yield_now};
 
@@ -589,8 +589,7 @@ impl Shell {
         let shared = &self.shared;
         let me = shared.identity.node;
         let mut local: Vec<Vec<Input>> = Vec::new();
-        let level = self.view.borrow().layout.as_ref().map(|layout| layout.feature_level);
-        let mut remote = links::Outgoing::new(published.count > 0, level);
+        let mut remote = links::Outgoing::new(published.count > 0);
         for (to, message) in messages.drain(..) {
             if to == me {
                 local.resize_with(shared.shards.len(), Vec::new);

@@ -30,7 +30,6 @@ use peerage_core::store::{DiskOp, Event, IoId, Recovered, Wal, WalBatch, WalConf
 use super::wal_driver::{WalDisk, WalDriver};
 use crate::data_dir::files::{DiskResult, Files};
 use crate::fault_injection::Injection;
-use crate::log_target::log;
 use crate::os::clock::Clock;
 use crate::shared::Shared;
 
@@ -254,7 +253,7 @@ impl OpenWal {
             for event in wal.take_events() {
                 match event {
                     Event::Recovered(found) => recovered = Some(found),
-                    Event::Notice(text) => log!(INFO, "{text}"),
+                    Event::Notice(text) => tracing::info!("{text}"),
                     Event::Fatal(error) => return Err(error),
                     Event::Note { .. } | Event::ControlDurable { .. } | Event::Stored { .. } => {
                         unreachable!("a WAL reports nothing before recovery")
@@ -326,7 +325,7 @@ pub(crate) fn run_maintenance(
         let before = injection.skipped();
         let instead = injection.instead(&op, &shared.debug_writes);
         if let Some(file) = injection.skipped().filter(|_| before != injection.skipped()) {
-            log!(WARN, node = %shared.name, "{file} is left empty by debug fault injection");
+            tracing::warn!(node = %shared.name, "{file} is left empty by debug fault injection");
         }
         let result = instead.map_or_else(|| files.perform(op), Ok);
         if shared.stop_if_unreadable(files) {

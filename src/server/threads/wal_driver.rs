@@ -14,16 +14,14 @@ use std::time::Duration;
 
 use peerage_core::config::Durability;
 use peerage_core::shard::ShardId;
-use peerage_core::store::{Disk, DiskOp, Event, FileName, IoId, Wal, WalBatch, WalExt};
+use peerage_core::store::{Disk, DiskOp, Event, FileName, IoId, Wal, WalBatch};
 use peerage_core::time::Mono;
-use peerage_core::wire::GaugesExt;
 
 use super::control::ControlMail;
 use super::shard::Mail;
 use super::wal::WalMessage;
 use crate::Failure;
 use crate::data_dir::files::{DiskResult, Files};
-use crate::log_target::log;
 use crate::os::clock::Clock;
 use crate::shared::Shared;
 
@@ -227,7 +225,7 @@ fn deliver(shared: &Shared, wal: &mut Wal) -> bool {
                 shared.control.post(ControlMail::Durable(upto), 0);
             }
             Event::Stored { lsn } => shared.control.post(ControlMail::Stored(lsn), 0),
-            Event::Notice(text) => log!(INFO, node = %shared.name, "{text}"),
+            Event::Notice(text) => tracing::info!(node = %shared.name, "{text}"),
             Event::Fatal(error) => {
                 let text = format!("fatal log error: {error}");
                 shared.fail(Failure { text, exit_code: 1 });

@@ -23,7 +23,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::metrics::Counter;
-use crate::log_target::log;
 use credentials::{Contents, Credentials, Files};
 use stream::Movable;
 pub(super) use stream::{Detached, Stream};
@@ -168,7 +167,7 @@ impl Tls {
         self.failures.increment();
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.len() < REASONS_MAX && logged.insert(reason.to_owned()) {
-            log!(WARN, "TLS handshake with {other} failed: {reason}");
+            tracing::warn!("TLS handshake with {other} failed: {reason}");
         }
     }
 

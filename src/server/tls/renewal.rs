@@ -11,7 +11,6 @@ use tokio::time::sleep;
 
 use super::Tls;
 use super::credentials::Digest;
-use crate::log_target::log;
 use crate::shared::Shared;
 
 /// Time between two reads of the files.
@@ -39,9 +38,9 @@ fn report(shared: &Shared, outcome: Result<(), String>) {
     let failure = outcome.err().map(|why| format!("the old certificates stay: {why}"));
     shared.report_reload(KIND, failure.clone());
     if let Some(failure) = failure {
-        log!(WARN, node = %shared.name, "{failure}");
+        tracing::warn!(node = %shared.name, "{failure}");
     } else {
-        log!(INFO, node = %shared.name, "certificates reloaded");
+        tracing::info!(node = %shared.name, "certificates reloaded");
     }
 }
 

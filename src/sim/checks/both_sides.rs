@@ -67,7 +67,7 @@ pub(super) fn check_side(world: &mut World, side: &[Place]) {
 }
 
 fn is_wanted(world: &World) -> bool {
-    world.env.options.log.extras.final_split && !world.env.has_primary()
+    world.env.options.final_split && !world.env.has_primary()
 }
 
 /// Whether every node of a side knows which nodes it can reach.

@@ -1,8 +1,6 @@
 //! Clock size oracle, invariant C4: the old actors of a node are retired.
 
-use peerage_core::api::Capability;
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{LayoutExt, LayoutRingExt};
 use peerage_core::hash::PartitionId;
 
 use crate::machines::Host;
@@ -25,10 +23,8 @@ pub(crate) fn await_retirements(world: &mut World) {
 
 /// Describes such a clock of one node, in a partition whose holders have the same events.
 fn oversized_clock(world: &World, host: &Host) -> Option<String> {
-    let (layout, actor) = (
-        host.layout().filter(|layout| layout.supports(Capability::ActorRetirement))?,
-        host.view()?.actor?,
-    );
+    let layout = host.layout()?;
+    let actor = host.view()?.actor?;
     (0..layout.partitions).map(PartitionId).find_map(|id| {
         let clock_of = |node: NodeId| {
             let process = world.hosts[*world.hosts.places.get(&node)?].process.as_ref()?;

@@ -4,9 +4,7 @@
 //! simulator has tampered with that copy. It does so only at rest, after the other checks: a read
 //! that came first would take a lost value for a deleted one.
 
-use peerage_core::api::Capability;
 use peerage_core::causality::{Dots, Entry};
-use peerage_core::cluster::LayoutExt;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::Record;
 use rand::RngExt as _;
@@ -28,7 +26,7 @@ const SPREADING_US: u64 = 500_000;
 
 /// Silently drops or alters one copy of a value, and waits for its repair (C2).
 pub(crate) fn check_repair(world: &mut World) {
-    let is_enabled = world.env.options.log.extras.content_check_us > 0;
+    let is_enabled = world.env.options.content_check_us > 0;
     if !is_enabled || !world.truth.history.violations().is_empty() {
         return;
     }
@@ -70,8 +68,7 @@ pub(crate) fn check_repair(world: &mut World) {
 
 /// A string without a TTL that several replicas hold, as a record without events, and their places.
 fn draw_record(world: &World) -> Option<(Record, Vec<Place>)> {
-    let layout =
-        world.hosts[0].layout().filter(|layout| layout.supports(Capability::ContentCheck))?;
+    let layout = world.hosts[0].layout()?;
     let is_suitable = |Record { key, object, .. }: &&Record| {
         world.truth.final_values.contains_key(key)
             && !object.entries.is_empty()

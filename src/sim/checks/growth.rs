@@ -28,7 +28,6 @@ pub(crate) fn check_full_join(world: &mut World) {
     }
     world.env.books.check("R3");
     world.refill();
-    world.finish_upgrade();
     let places: Vec<Place> = (0..world.hosts.len()).collect();
     let copies_us = places.len() as u64 * liveness::comparison_us(world, &places);
     let end_us = world.env.now_us + JOIN_US + copies_us;

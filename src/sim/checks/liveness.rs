@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use peerage_core::api::Consistency;
 use peerage_core::hash::Key;
-use peerage_core::shard::ShardLocksExt as _;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
@@ -37,7 +36,7 @@ const NO_VOTE: Reason = Reason::delay("a voter stopped before a rebuilt one had 
 pub(crate) fn check_liveness(world: &mut World) {
     let nodes = world.hosts.len();
     // A node that has not joined yet may know only nodes that would stay down.
-    let has_a_core = world.env.options.core_first && world.env.options.newcomers == 0;
+    let has_a_core = world.env.options.majority_first && world.env.options.newcomers == 0;
     let smallest = if has_a_core { nodes / 2 + 1 } else { nodes };
     let mut core: Vec<Place> = (0..nodes).collect();
     core.shuffle(&mut world.env.rng.checker);
@@ -190,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_majority_that_cannot_form_is_one_violation_and_keeps_no_node_down() {
-        let options = Options { core_first: true, ..Options::calm(3) };
+        let options = Options { majority_first: true, ..Options::calm(3) };
         let mut world = World::new(Scenario::of("no core", options), false);
         world.run_until(4_000_000);
         for place in [0, 1] {

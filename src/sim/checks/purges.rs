@@ -1,6 +1,5 @@
 //! Invariant R1: in the end no node stores keys that it does not own.
 
-use peerage_core::cluster::LayoutRingExt;
 use peerage_core::hash::Key;
 
 use crate::machines::Hosts;

@@ -5,9 +5,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use peerage_core::api::Consistency;
 use peerage_core::api::search::{IndexSettings, Syntax, TextQuery};
-use peerage_core::api::{Capability, Consistency};
-use peerage_core::cluster::LayoutExt;
 use peerage_core::hash::{BucketId, Key, PartitionId};
 use peerage_core::limits::SEARCH_HITS_MAX;
 use peerage_core::ordering::CollectMap;
@@ -73,12 +72,7 @@ pub(crate) fn search_at_rest(world: &mut World) {
         if listed != terms {
             world.truth.violate(F2, format!("n{} lists {listed:?}, not {terms:?}", place + 1));
         }
-        if world.hosts[place]
-            .layout()
-            .is_some_and(|layout| layout.supports(Capability::SearchFields))
-        {
-            page_at_rest(world, (client, place), &values);
-        }
+        page_at_rest(world, (client, place), &values);
     }
 }
 

@@ -112,7 +112,7 @@ impl Io<'_> {
 
     /// The request id of a client's next write, if retries are enabled.
     pub(crate) fn id_of_write(&self, client: usize) -> Option<RequestId> {
-        let is_once = self.env.options.tries < 2 || self.is_driven(client);
+        let is_once = self.env.options.attempts < 2 || self.is_driven(client);
         (!is_once).then(|| self.new_request_id(client))
     }
 

@@ -50,7 +50,7 @@ impl Pace {
 
     /// The longest pause before the next operation.
     pub(super) fn pause_us(&self, options: &Options, elapsed_us: u64) -> u64 {
-        let (usual_us, per_s) = (options.pause_us(), options.log.extras.catch_up_per_s);
+        let (usual_us, per_s) = (options.pause_us(), options.catch_up_per_s);
         let is_behind = self.successes * (options.clients as u64) < elapsed_us / 1_000_000 * per_s;
         match self.failures {
             // One failure may concern only its key or its level.
@@ -63,15 +63,14 @@ impl Pace {
 
 /// Whether a client is done with a write whose first attempt has just been acknowledged.
 pub(crate) fn skips_repeats(env: &Env, client: usize) -> bool {
-    env.options.log.extras.frugal
-        && !env.rng_now(Family::Wire, client, REPEAT).random_ratio(1, REPEATS_ONE_IN)
+    env.options.frugal && !env.rng_now(Family::Wire, client, REPEAT).random_ratio(1, REPEATS_ONE_IN)
 }
 
 /// Whether the clients of pipelines and transactions begin nothing now.
 pub(crate) fn is_resting(env: &Env) -> bool {
     let now_us = env.elapsed_us();
     let near = now_us.saturating_sub(AFTER_FAULT_US)..now_us + BEFORE_FAULT_US;
-    env.options.log.extras.frugal
+    env.options.frugal
         && now_us % 1_000_000 >= ACTIVE_US
         && env.fault_times_us.range(near).next().is_none()
 }
@@ -83,7 +82,7 @@ mod tests {
     /// The pause after each of these operations, one second into a run of one client.
     fn pauses_ms(catch_up_per_s: u64, successes: [bool; 8]) -> [u64; 8] {
         let mut options = Options { clients: 1, ops_per_s: 25, ..Options::calm(1) };
-        options.log.extras.catch_up_per_s = catch_up_per_s;
+        options.catch_up_per_s = catch_up_per_s;
         let mut pace = Pace::default();
         successes.map(|has_succeeded| {
             pace.begin_operation();

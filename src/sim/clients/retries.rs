@@ -95,7 +95,8 @@ impl Attempts {
         (kind, request_line): Prepared,
     ) -> Self {
         io.truth.history.named(kind.writes(), id);
-        let (left, place) = (io.env.options.tries.saturating_sub(1), io.node(client).unwrap_or(0));
+        let (left, place) =
+            (io.env.options.attempts.saturating_sub(1), io.node(client).unwrap_or(0));
         Self { id, mark, request_line, kind, left, place, fates: vec![] }
     }
 

@@ -16,7 +16,7 @@ use crate::scenario::keyspace::VALUE_BYTES_MAX;
 use crate::scenario::options::Options;
 use crate::scenario::{Context, Forgery, ONLY_IF, Place, Request};
 
-/// With `moves_on`, the active window covers one key in this many.
+/// With `sliding_keys`, the active window covers one key in this many.
 const MOVES: usize = 6;
 
 /// Draws one operation.
@@ -35,8 +35,8 @@ pub(crate) struct Workload<'a> {
 
 impl<'a> Workload<'a> {
     pub(super) fn new(env: &'a mut Env, client: usize, keys: &'a [Key], writes: u64) -> Self {
-        let is_local = env.options.log.extras.local_clients.contains(client);
-        let is_available = env.options.log.extras.available_clients.contains(client);
+        let is_local = env.options.local_clients.contains(client);
+        let is_available = env.options.available_clients.contains(client);
         let elapsed_us = env.elapsed_us();
         Self {
             rng: &mut env.rng.client,
@@ -62,18 +62,19 @@ impl<'a> Workload<'a> {
             return (via, ordered);
         }
         let level = self.draw_level();
-        let request = match just_read.take().filter(|_| self.draw_tenths(self.options.regrets)) {
-            Some(key) => Request::Delete { key, context: Context::LastRead },
-            None => self.draw_request(),
-        };
-        let is_at_one =
-            matches!(request, Request::Bulk { .. }) && self.draw_tenths(self.options.hasty);
+        let request =
+            match just_read.take().filter(|_| self.draw_tenths(self.options.delete_after_read)) {
+                Some(key) => Request::Delete { key, context: Context::LastRead },
+                None => self.draw_request(),
+            };
+        let is_at_one = matches!(request, Request::Bulk { .. })
+            && self.draw_tenths(self.options.batches_at_one);
         (via, (request, if is_at_one { Consistency::One } else { level }))
     }
 
     /// Picks a node: usually the current one, occasionally another.
     pub(super) fn draw_via(&mut self, node: Option<Place>) -> Place {
-        node.filter(|_| self.rng.random_range(0..10_u8) >= self.options.roams)
+        node.filter(|_| self.rng.random_range(0..10_u8) >= self.options.switch_node)
             .unwrap_or_else(|| self.rng.random_range(0..self.options.nodes))
     }
 
@@ -82,15 +83,15 @@ impl<'a> Workload<'a> {
     }
 
     fn draw_request(&mut self) -> Request {
-        let looks = self.options.looks;
+        let looks = self.options.scans;
         if looks > 0 && self.rng.random_range(0..1_000) < looks {
             return self.draw_look();
         }
-        if self.rng.random_range(0..100_u8) < self.options.bulks {
+        if self.rng.random_range(0..100_u8) < self.options.batch_percent {
             return self.draw_bulk();
         }
         let key = self.draw_key();
-        if self.options.ends > 0 && self.rng.random_range(0..10_u8) == 0 {
+        if self.options.ttl_percent > 0 && self.rng.random_range(0..10_u8) == 0 {
             let ttl_us = self.draw_ttl();
             let only_if = ONLY_IF[self.rng.random_range(0..ONLY_IF.len())];
             return Request::Expire { key, ttl_us, only_if };
@@ -118,11 +119,11 @@ impl<'a> Workload<'a> {
         self.keys[number].clone()
     }
 
-    /// Picks a key index. With `moves_on`, it comes from a sliding window, so that only background
-    /// repair makes the earlier keys converge.
+    /// Picks a key index. With `sliding_keys`, it comes from a sliding window, so that only
+    /// background repair makes the earlier keys converge.
     fn draw_number(&mut self) -> usize {
         let (keys, options) = (self.keys.len(), &self.options);
-        if !options.moves_on {
+        if !options.sliding_keys {
             return self.rng.random_range(0..keys);
         }
         let at_a_time = keys.div_ceil(MOVES);
@@ -153,7 +154,7 @@ impl<'a> Workload<'a> {
 
     /// The TTL of the next value; 0 means no expiry.
     pub(crate) fn draw_ttl(&mut self) -> u64 {
-        let (ends, longest_us) = (self.options.ends, self.options.ttl_us);
+        let (ends, longest_us) = (self.options.ttl_percent, self.options.ttl_us);
         if ends == 0 || self.rng.random_range(0..100_u8) >= ends {
             return 0;
         }
@@ -161,7 +162,7 @@ impl<'a> Workload<'a> {
     }
 
     fn draw_context(&mut self) -> Context {
-        let forgeries = self.options.forgeries;
+        let forgeries = self.options.forged_contexts;
         if forgeries > 0 && self.rng.random_range(0..1_000) < forgeries {
             let all = [Forgery::OtherCluster, Forgery::Future, Forgery::OtherKey, Forgery::Damaged];
             return Context::Forged(all[self.rng.random_range(0..all.len())]);

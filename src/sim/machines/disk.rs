@@ -27,13 +27,13 @@ use crate::scenario::faults::Unsynced;
 use crate::scenario::hardware::DiskFaults;
 
 /// The sector size: the unit that a disk writes atomically.
-pub const SECTOR_BYTES: usize = 512;
+pub(crate) const SECTOR_BYTES: usize = 512;
 
 /// The disk of one node. It outlives the processes that use it.
 #[derive(Clone, Debug, Default)]
-pub struct SimDisk {
+pub(crate) struct SimDisk {
     /// The current fault rates.
-    pub faults: DiskFaults,
+    pub(crate) faults: DiskFaults,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     names: BTreeMap<FileName, u64>,
@@ -52,7 +52,7 @@ pub struct SimDisk {
 
 /// The destination of a lost or misdirected write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteTarget {
+pub(crate) enum WriteTarget {
     /// The write never reaches the disk.
     Nowhere,
     /// The write lands at this offset of the same file.
@@ -75,18 +75,18 @@ enum NameChange {
 
 /// A corrupted byte range, for the trace and the fault budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub(crate) struct Damage {
     /// The affected file.
-    pub file: FileName,
+    pub(crate) file: FileName,
     /// Offset of the first affected byte.
-    pub offset: u64,
+    pub(crate) offset: u64,
     /// How many bytes may be wrong.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 impl SimDisk {
     /// Performs one operation, at its simulated completion time.
-    pub fn perform(
+    pub(crate) fn perform(
         &mut self,
         op: DiskOp,
         rng: &mut Xoshiro256PlusPlus,
@@ -149,7 +149,7 @@ impl SimDisk {
 
     /// Simulates a power loss; `unsynced` selects the sectors and directory operations that
     /// survive.
-    pub fn lose_power(&mut self, unsynced: Unsynced, rng: &mut Xoshiro256PlusPlus) {
+    pub(crate) fn lose_power(&mut self, unsynced: Unsynced, rng: &mut Xoshiro256PlusPlus) {
         for inode in self.inodes.values_mut() {
             inode.lose_power(unsynced, rng);
         }
@@ -157,7 +157,7 @@ impl SimDisk {
         let kept = rng.random_range(0..=changes.len());
         for (index, change) in changes.into_iter().enumerate() {
             let survives = match unsynced {
-                Unsynced::Random if self.faults.names_reorder => rng.random(),
+                Unsynced::Random if self.faults.reorder_directory_ops => rng.random(),
                 Unsynced::Random => index < kept,
                 Unsynced::None => false,
                 Unsynced::All => true,
@@ -171,7 +171,7 @@ impl SimDisk {
     }
 
     /// Picks a uniformly random `eligible` file, and a uniformly random byte in it.
-    pub fn draw_byte(
+    pub(crate) fn draw_byte(
         &self,
         rng: &mut Xoshiro256PlusPlus,
         eligible: impl Fn(FileName) -> bool,
@@ -186,7 +186,7 @@ impl SimDisk {
     }
 
     /// Flips one bit at rest, in both images.
-    pub fn rot(&mut self, file: FileName, offset: u64, bit: u8) {
+    pub(crate) fn rot(&mut self, file: FileName, offset: u64, bit: u8) {
         let Ok(inode) = self.inode(file) else { return };
         let offset = usize::try_from(offset).expect("a simulated offset fits memory");
         for image in [&mut inode.cache, &mut inode.stable] {
@@ -206,7 +206,7 @@ impl SimDisk {
     }
 
     /// Zeroes a byte range, in both images.
-    pub fn blank(&mut self, file: FileName, bytes: &Range<u64>) {
+    pub(crate) fn blank(&mut self, file: FileName, bytes: &Range<u64>) {
         let Ok(inode) = self.inode(file) else { return };
         let place = |offset| usize::try_from(offset).expect("a simulated offset fits memory");
         for image in [&mut inode.cache, &mut inode.stable] {
@@ -216,42 +216,45 @@ impl SimDisk {
     }
 
     /// Stops injecting faults; existing corruption remains.
-    pub fn heal(&mut self) {
-        self.faults = DiskFaults { names_reorder: self.faults.names_reorder, ..Default::default() };
+    pub(crate) fn heal(&mut self) {
+        self.faults = DiskFaults {
+            reorder_directory_ops: self.faults.reorder_directory_ops,
+            ..Default::default()
+        };
         self.fails_in = None;
         self.astray = None;
     }
 
     /// Makes the `nth` operation from now fail; 1 is the next.
-    pub fn fail_call(&mut self, nth: u64) {
+    pub(crate) fn fail_call(&mut self, nth: u64) {
         self.fails_in = Some(nth.max(1));
     }
 
     /// Loses or misdirects the next write, which is still acknowledged.
-    pub fn misdirect(&mut self, instead: WriteTarget) {
+    pub(crate) fn misdirect(&mut self, instead: WriteTarget) {
         self.astray = Some(instead);
     }
 
     /// The contents on stable storage of a file that the process can see.
-    pub fn stable(&self, file: FileName) -> Option<&[u8]> {
+    pub(crate) fn stable(&self, file: FileName) -> Option<&[u8]> {
         let inode = self.names.get(&file)?;
         Some(&self.inodes.get(inode)?.stable)
     }
 
     /// Deletes these files and their directory entries from both images.
-    pub fn lose_files(&mut self, is_lost: impl Fn(FileName) -> bool) {
+    pub(crate) fn lose_files(&mut self, is_lost: impl Fn(FileName) -> bool) {
         self.names.retain(|&file, _| !is_lost(file));
         self.stable_names.retain(|&file, _| !is_lost(file));
         self.collect();
     }
 
     /// Bytes in use.
-    pub fn used(&self) -> u64 {
+    pub(crate) fn used(&self) -> u64 {
         self.names.values().map(|inode| self.inodes[inode].cache.len() as u64).sum()
     }
 
     /// Every file that the process can see, with its length.
-    pub fn list(&self) -> Vec<(FileName, u64)> {
+    pub(crate) fn list(&self) -> Vec<(FileName, u64)> {
         self.names
             .iter()
             .map(|(&file, inode)| (file, self.inodes[inode].cache.len() as u64))

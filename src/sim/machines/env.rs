@@ -95,11 +95,11 @@ impl Env {
 
     /// What shards pay for their work now.
     pub(crate) fn costs(&self) -> Costs {
-        if self.is_working() { self.options.log.extras.costs } else { Costs::default() }
+        if self.is_working() { self.options.costs } else { Costs::default() }
     }
 
     pub(crate) fn has_primary(&self) -> bool {
-        self.options.log.mode == Mode::PrimarySecondary
+        self.options.mode == Mode::PrimarySecondary
     }
 
     /// The random numbers of a node or client for this instant.

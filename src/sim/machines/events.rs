@@ -90,10 +90,8 @@ impl Planned {
         if !self.may_wait() {
             env.recorded.push(Step { at_us, action: Action::Fault(self.fault.clone()) });
         }
-        let is_harmless_now = matches!(
-            self.fault,
-            Fault::Node(_, NodeFault::Ring(RingStep::Reload(..) | RingStep::Aim(_)))
-        );
+        let is_harmless_now =
+            matches!(self.fault, Fault::Node(_, NodeFault::Reload(..) | NodeFault::Aim(_)));
         if !self.has_preconditions() && !is_harmless_now {
             env.fault_times_us.insert(at_us);
         }
@@ -111,9 +109,8 @@ impl Planned {
             NodeFault::Wipe
                 | NodeFault::Restore
                 | NodeFault::Clone(_)
-                | NodeFault::Ring(
-                    RingStep::ForceRemove | RingStep::LoseSite | RingStep::RestoreWithFlag
-                )
+                | NodeFault::Ring(RingStep::ForceRemove | RingStep::LoseSite)
+                | NodeFault::RestoreWithFlag
         )
     }
 }

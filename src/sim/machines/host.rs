@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use peerage_core::api::Mode;
 use peerage_core::causality::{Actor, NodeId};
-use peerage_core::cluster::message::Extent;
-use peerage_core::cluster::{self, CAPACITY_DEFAULT, ClusterId, Layout, Role, Settings, View};
+use peerage_core::cluster::{
+    self, CAPACITY_DEFAULT, ClusterId, Layout, Role, Settings, View, WalPosition,
+};
 use peerage_core::config::{Config, Durability};
 use peerage_core::hash::{BucketId, PartitionId};
 use peerage_core::ordering::CollectMap;
 use peerage_core::shard::SyncConfig;
-use peerage_core::store::{DiskOp, IoId, LogConfig};
+use peerage_core::store::{DiskOp, IoId, WalConfig};
 use peerage_core::time::{Mono, Now};
 use sha2::{Digest as _, Sha256};
 
@@ -44,7 +45,6 @@ pub(crate) struct Hosts {
 
 /// A host: the state that outlives restarts, and the current process.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Host {
     pub(crate) process: Option<Process>,
     /// Incarnation number of the current or last process.
@@ -70,7 +70,7 @@ pub(crate) struct Host {
     /// Whether the last recovery reported the loss of records that it could not identify.
     pub(crate) lost_unnamed: bool,
     /// A backup of the data directory, and its extent.
-    pub(crate) backup: Option<(SimDisk, Extent)>,
+    pub(crate) backup: Option<(SimDisk, WalPosition)>,
     /// The host's own identity and data directory, set aside while it runs as a clone.
     pub(crate) original: Option<([u8; 32], SimDisk)>,
     /// Start time of the current process, and the number of consecutive short-lived processes.
@@ -81,8 +81,6 @@ pub(crate) struct Host {
     pub(crate) wakes_at: Option<u64>,
     /// Whether the liveness check keeps the node down.
     pub(crate) is_kept_down: bool,
-    /// Whether the node was below the newest feature level when it last ran.
-    pub(crate) has_old_level: bool,
     /// Why the last process stopped itself.
     pub(crate) ended: Option<String>,
 }
@@ -123,7 +121,7 @@ impl Hosts {
     pub(crate) fn new(options: &Options) -> Self {
         let mut all: Vec<_> = (0..options.nodes).map(|place| Host::new(place, options)).collect();
         if let Some(pin) = options.pin() {
-            assign_identities(&pin, &mut all[..options.founders()], options);
+            assign_identities(pin, &mut all[..options.founders()], options);
         }
         Self { places: all.iter().map(|host| host.node).zip(0..).collect(), all }
     }
@@ -229,7 +227,6 @@ impl Host {
             turns: Shards::default(),
             wakes_at: None,
             is_kept_down: false,
-            has_old_level: false,
             ended: None,
         }
     }
@@ -291,39 +288,39 @@ impl Host {
             hint_bytes_max: options.hint_bytes,
             ..Config::default()
         };
-        let log = LogConfig {
+        let log = WalConfig {
             node: self.node,
             shards: self.shards,
             segment_bytes: options.segment_bytes,
             durability: self.durability,
             cache_bytes: options.cache_bytes,
             memory_bytes: usize::MAX,
-            scrub_ms: (!options.log.extras.is_rehearsal).then_some(SCRUB_MS),
+            scrub_ms: (!options.is_rehearsal).then_some(SCRUB_MS),
             // Compact as often as possible, which finds more bugs.
             calm_ms: 0,
             seed,
         };
         let settings = Settings { seed, ..self.settings.clone() };
         let sync = SyncConfig {
-            dots_named: options.dots_named,
+            dots_named: options.dot_log_entries,
             range_keys: options.range_keys,
-            bytes_per_s: match options.log.extras.sync_bytes_per_s {
+            bytes_per_s: match options.sync_bytes_per_s {
                 0 => config.sync_bytes_per_s,
                 given => given,
             },
         };
-        let page_bytes = Some(options.log.extras.page_bytes).filter(|&bytes| bytes > 0);
-        let journal_bytes = Some(options.log.extras.journal_bytes).filter(|&bytes| bytes > 0);
-        let evictable_keys_max = (options.log.extras.cachers > 0).then_some(KEYS_PER_SHARD);
-        let content_check_ms = options.log.extras.content_check_us.div_ceil(1_000);
-        let has_primary = options.log.mode == Mode::PrimarySecondary;
-        let has_keyspace_events = options.log.extras.subscribers > 0;
-        let first_level = options.old_level().unwrap_or(cluster::LEVEL_MAX);
-        let mut options = cluster::Options::default();
-        options.bootstrap_level = first_level;
-        options.replace = self.replaces;
-        options.mode = has_primary.then_some(Mode::PrimarySecondary);
-        options.prefers_primary = has_primary && settings.name == "n1";
+        let page_bytes = Some(options.page_bytes).filter(|&bytes| bytes > 0);
+        let journal_bytes = Some(options.journal_bytes).filter(|&bytes| bytes > 0);
+        let evictable_keys_max = (options.cachers > 0).then_some(KEYS_PER_SHARD);
+        let content_check_ms = options.content_check_us.div_ceil(1_000);
+        let has_primary = options.mode == Mode::PrimarySecondary;
+        let has_keyspace_events = options.subscribers > 0;
+        let options = cluster::Options {
+            replace: self.replaces,
+            mode: has_primary.then_some(Mode::PrimarySecondary),
+            prefers_primary: has_primary && settings.name == "n1",
+            ..cluster::Options::default()
+        };
         Setup {
             restored: self.disk.restored,
             settings,
@@ -360,8 +357,8 @@ pub(crate) fn assign_identities(pin: &Pin, founders: &mut [Host], options: &Opti
     let roles = founders.iter().map(|host| (host.node, role(host))).collect_map();
     let layout =
         Layout::bootstrap(ClusterId::default(), options.partitions, options.replicas, roles);
-    let (sites, mut unassigned) = (options.sites(), pin.replicas());
-    for &owner in layout.replica_set(pin.key().token.partition(options.partitions)) {
+    let (sites, mut unassigned) = (options.sites(), pin.replicas.clone());
+    for &owner in layout.replica_set(pin.key.token.partition(options.partitions)) {
         let from = founders.iter().position(|host| host.node == owner);
         let from = from.expect("the layout has only founders");
         let rank = unassigned.iter().position(|&place| sites.of(place) == sites.of(from));

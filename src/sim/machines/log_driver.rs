@@ -4,7 +4,7 @@
 use peerage_core::cluster::ControlRecord;
 use peerage_core::shard::{Seq, ShardId};
 use peerage_core::store::{
-    Disk, DiskDone, DiskError, DiskOp, Event, IoId, Log, LogBatch, LogConfig, WalCheck,
+    Disk, DiskDone, DiskError, DiskOp, Event, IoId, Wal, WalBatch, WalCheck, WalConfig,
 };
 use peerage_core::time::{Mono, Now};
 
@@ -13,7 +13,7 @@ use super::process::Effect;
 /// A log, and whether it has pending work.
 #[derive(Debug)]
 pub(crate) struct LogDriver {
-    log: Log,
+    log: Wal,
     check: WalCheck,
     /// Whether input has arrived since the last `pump`.
     has_news: bool,
@@ -31,8 +31,8 @@ impl Disk for Port<'_> {
 
 impl LogDriver {
     /// A log that starts by recovering from its disk.
-    pub(crate) fn new(config: LogConfig) -> Self {
-        Self { log: Log::new(config), check: WalCheck::default(), has_news: true, due: None }
+    pub(crate) fn new(config: WalConfig) -> Self {
+        Self { log: Wal::new(config), check: WalCheck::default(), has_news: true, due: None }
     }
 
     pub(crate) fn on_io(&mut self, now: Now, id: IoId, result: Result<DiskDone, DiskError>) {
@@ -40,14 +40,14 @@ impl LogDriver {
         self.log.on_io(now, id, result);
     }
 
-    pub(crate) fn hand(&mut self, shard: ShardId, batch: LogBatch) {
+    pub(crate) fn hand(&mut self, shard: ShardId, batch: WalBatch) {
         self.has_news = true;
-        self.log.hand(shard, batch);
+        self.log.submit(shard, batch);
     }
 
     pub(crate) fn hand_control(&mut self, seq: Seq, record: ControlRecord) {
         self.has_news = true;
-        self.log.hand_control(seq, record);
+        self.log.submit_control(seq, record);
     }
 
     /// Lets the log start any work that is ready, and returns its events.

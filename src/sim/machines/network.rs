@@ -22,27 +22,27 @@ const COPIES_MAX: usize = 3;
 
 /// One in-flight copy of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Copy {
+pub(crate) struct Copy {
     /// Microseconds until it arrives.
-    pub delay_us: u64,
+    pub(crate) delay_us: u64,
     /// The index of the bit to flip, if any.
-    pub flipped_bit: Option<u64>,
+    pub(crate) flipped_bit: Option<u64>,
     /// Whether the message is truncated, which breaks its connection.
-    pub cut_short: bool,
+    pub(crate) cut_short: bool,
 }
 
 /// All copies of one message, stored inline to avoid an allocation per message.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Copies {
+pub(crate) struct Copies {
     copies: [Copy; COPIES_MAX],
     count: usize,
 }
 
 /// The state of all simulated links.
 #[derive(Clone, Debug, Default)]
-pub struct Network {
+pub(crate) struct Network {
     /// The behaviour of links that are not cut.
-    pub faults: NetworkFaults,
+    pub(crate) faults: NetworkFaults,
     /// The sites, whose distance adds to every delay.
     pub(crate) sites: Sites,
     /// The directed links that are cut.
@@ -57,7 +57,7 @@ pub struct Network {
 
 impl Network {
     /// Decides when a message of `bytes` bytes arrives: once, several times, or never.
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         from: Place,
         to: Place,
@@ -106,12 +106,12 @@ impl Network {
     }
 
     /// Holds back all messages on a directed link until `until_us`.
-    pub fn clog(&mut self, from: Place, to: Place, until_us: u64) {
+    pub(crate) fn clog(&mut self, from: Place, to: Place, until_us: u64) {
         self.clogs.insert((from, to), (until_us, 0));
     }
 
     /// Truncates the next message on a directed link.
-    pub fn cut_short(&mut self, from: Place, to: Place) {
+    pub(crate) fn cut_short(&mut self, from: Place, to: Place) {
         self.cutting.insert((from, to));
     }
 
@@ -133,24 +133,18 @@ impl Network {
     }
 
     /// Whether the directed link is not cut.
-    pub fn passes(&self, from: Place, to: Place) -> bool {
+    pub(crate) fn passes(&self, from: Place, to: Place) -> bool {
         !self.cut.contains(&(from, to))
     }
 
     /// Cuts one direction.
-    pub fn cut_one_way(&mut self, from: Place, to: Place) {
+    pub(crate) fn cut_one_way(&mut self, from: Place, to: Place) {
         self.cut.insert((from, to));
-    }
-
-    /// Cuts both directions.
-    pub fn cut(&mut self, one: Place, other: Place) {
-        self.cut_one_way(one, other);
-        self.cut_one_way(other, one);
     }
 
     /// Partitions the network into these groups. A node in no group is isolated; a node in several
     /// is a bridge between them.
-    pub fn partition(&mut self, groups: &[Vec<Place>], nodes: usize) {
+    pub(crate) fn partition(&mut self, groups: &[Vec<Place>], nodes: usize) {
         self.heal();
         for from in 0..nodes {
             for to in (0..nodes).filter(|&to| to != from) {
@@ -164,7 +158,7 @@ impl Network {
     }
 
     /// Heals all partitions and link faults.
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.cut.clear();
         self.clogs.clear();
         self.cutting.clear();
@@ -176,7 +170,7 @@ impl Network {
     }
 
     /// The directed links that are cut, in order.
-    pub fn cuts(&self) -> impl Iterator<Item = (Place, Place)> + '_ {
+    pub(crate) fn cuts(&self) -> impl Iterator<Item = (Place, Place)> + '_ {
         self.cut.iter().copied()
     }
 

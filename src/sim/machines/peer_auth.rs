@@ -5,7 +5,7 @@
 //! that was never made, which the network has already decided.
 
 use bytes::BytesMut;
-use peerage_core::cluster::{Claim, Exchange, Hello, Next, Nonce, Said, Secret};
+use peerage_core::cluster::{AuthMessage, Claim, Exchange, Hello, Next, Nonce, Secret};
 use peerage_core::wire::peer::{self, Entry};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -45,11 +45,11 @@ fn claim(hello: &Hello) -> Claim {
 }
 
 /// Passes a message to one end through the production codec.
-fn hear(exchange: &mut Exchange, said: Said) -> Next {
+fn hear(exchange: &mut Exchange, said: AuthMessage) -> Next {
     let mut bytes = BytesMut::new();
     peer::encode_entry(&said, &mut bytes);
     let Ok(Some(Entry::Said(heard))) = peer::decode_entry(&mut bytes) else {
         panic!("{said:?} does not survive its codec");
     };
-    exchange.hear(heard).expect("both ends hold the secret")
+    exchange.receive(heard).expect("both ends hold the secret")
 }

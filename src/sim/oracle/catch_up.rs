@@ -1,9 +1,9 @@
 //! Invariant V4: a restarted node says that it has caught up only once it has applied each log as
-//! far as all other replicas had when it started.
+//! far as all other replicas had when it started, and has the layout that all other nodes had.
 
 use std::collections::BTreeMap;
 
-use peerage_core::causality::{ActorExt, Dot};
+use peerage_core::causality::Dot;
 use peerage_core::hash::PartitionId;
 
 use super::GroundTruth;
@@ -19,6 +19,8 @@ pub(crate) struct CatchUp {
     place: Place,
     /// The positions that it has yet to reach.
     goals: Vec<(PartitionId, Dot)>,
+    /// The epoch of the layout that it has to reach.
+    epoch: u64,
 }
 
 impl CatchUp {
@@ -37,8 +39,13 @@ impl CatchUp {
         let is_calm =
             (0..hosts.len()).all(|it| it == place || truth.health.of(it) == Condition::Healthy);
         let goals: Vec<_> = (0..layout.partitions).map(PartitionId).filter_map(goal).collect();
-        (is_calm && hosts[place].process.is_none() && !goals.is_empty())
-            .then_some(Self { place, goals })
+        let others = (0..hosts.len()).filter(|&it| it != place);
+        let epoch = others.map(|it| layout_epoch(hosts, it)).min()?;
+        (is_calm && hosts[place].process.is_none() && !goals.is_empty()).then_some(Self {
+            place,
+            goals,
+            epoch,
+        })
     }
 }
 
@@ -57,12 +64,15 @@ pub(crate) fn check(
     }
     env.books.check("V4");
     watched.goals.retain(|&(id, goal)| position(hosts, place, id) < Some(goal));
-    let Some(&(PartitionId(partition), goal)) = watched.goals.first() else { return };
+    let missing = match watched.goals.first() {
+        Some(&(PartitionId(partition), goal)) => format!("{goal} of partition {partition}"),
+        None if layout_epoch(hosts, place) < watched.epoch => format!("layout {}", watched.epoch),
+        None => return,
+    };
     let name = &hosts[place].settings.name;
     if hosts[place].process.as_ref().and_then(Process::ring_status).is_some_and(|it| it.is_settled)
     {
-        let text = format!("{name} lacks {goal} of partition {partition}");
-        truth.violate("V4 a settled node can vote in every log", text);
+        truth.violate("V4 a settled node can vote in every log", format!("{name} lacks {missing}"));
     } else {
         *catch_up = Some(watched);
     }
@@ -88,7 +98,7 @@ pub(crate) fn comparison_us(truth: &GroundTruth, options: &Options, core: &[Plac
 pub(crate) fn throttled_copy_us(truth: &GroundTruth, options: &Options, places: usize) -> u64 {
     /// About what a record takes in a listing and an answer, besides its values.
     const RECORD_BYTES: usize = 200;
-    let bytes_per_s = options.log.extras.sync_bytes_per_s / u64::from(options.shards);
+    let bytes_per_s = options.sync_bytes_per_s / u64::from(options.shards);
     if bytes_per_s == 0 {
         return 0;
     }
@@ -99,6 +109,11 @@ pub(crate) fn throttled_copy_us(truth: &GroundTruth, options: &Options, places: 
     };
     let bytes = (0..places).map(stored_bytes).max().unwrap_or(0) as u64;
     bytes * u64::from(options.replicas) * 1_000_000 / bytes_per_s
+}
+
+/// The epoch of a node's layout; 0 if it has none.
+fn layout_epoch(hosts: &Hosts, place: Place) -> u64 {
+    hosts[place].layout().map_or(0, |layout| layout.epoch)
 }
 
 /// How far a replica has applied the log of a partition.

@@ -1,7 +1,5 @@
 //! The true health of the cluster, for the oracles whose promises depend on it.
 
-use peerage_core::cluster::LayoutRingExt;
-
 use super::GroundTruth;
 use super::majority::Topology;
 use crate::machines::clock::UNIX_MS_START;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use peerage_core::causality::Dot;
-use peerage_core::cluster::LayoutRingExt;
 use peerage_core::hash::Key;
 use peerage_core::shard::message::ReplicaItem;
 use peerage_core::shard::{HINT_BUCKET, Record, hinted};

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use peerage_core::hash::Key;
-use peerage_core::shard::ShardLocksExt;
 
 use super::GroundTruth;
 use super::catch_up::position;

@@ -14,11 +14,10 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use peerage_core::api::Capability;
 use peerage_core::causality::Dot;
-use peerage_core::cluster::{Layout, LayoutRingExt};
+use peerage_core::cluster::Layout;
 use peerage_core::hash::PartitionId;
-use peerage_core::shard::{LockOwner, LockingIntent, ShardLocksExt};
+use peerage_core::shard::{LockOwner, LockingIntent, Shard};
 
 use super::GroundTruth;
 use super::catch_up::{comparison_us, position, throttled_copy_us};
@@ -76,9 +75,6 @@ impl LockLifetimes {
 
     fn sample(&mut self, env: &mut Env, truth: &mut GroundTruth, hosts: &Hosts) {
         let (now_us, known) = (env.now_us, mem::take(&mut self.orphans));
-        if !truth.history.supports_since(Capability::LockOwners, now_us) {
-            return;
-        }
         env.books.check("SP7");
         let orphans = orphans(hosts);
         if orphans.is_empty() {
@@ -165,7 +161,7 @@ fn orphans(hosts: &Hosts) -> Vec<Holding> {
     };
     let mut all = Vec::new();
     for place in 0..hosts.len() {
-        let intents = shards(place).flat_map(ShardLocksExt::locking_intents);
+        let intents = shards(place).flat_map(Shard::locking_intents);
         all.extend(intents.map(|(partition, intent)| (place, partition, intent)));
     }
     all.retain(|(.., intent)| !runs(intent.owner));

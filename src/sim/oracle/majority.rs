@@ -1,8 +1,7 @@
 //! Which majorities could work, whatever is wrong with the other nodes and their links (V2).
 
-use peerage_core::api::Capability;
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{Layout, LayoutRingExt};
+use peerage_core::cluster::Layout;
 use peerage_core::hash::PartitionId;
 
 use super::health::Condition;
@@ -51,11 +50,8 @@ impl Topology {
             }
         }
         let group: Vec<NodeId> = group.iter().map(|&place| hosts[place].node).collect();
-        // Older feature levels promise nothing about a failure during a ring change.
-        let has_level = Capability::MajorityLosses.exists_at(layout.feature_level);
         (self.is_healthy(via)
             && layout.roles.contains_key(&hosts[via].node)
-            && (has_level || !layout.is_changing())
             && sets.into_iter().flatten().all(|set| is_majority_of(&group, set)))
         .then_some(group)
     }

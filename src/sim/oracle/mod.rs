@@ -110,7 +110,6 @@
 //! * I2: a node that has served from a restored or copied disk reports that once a witness is back.
 //! * P1: a Paxos acceptor keeps its promises across restarts.
 //! * P2: each epoch has one layout, and a later layout keeps the buckets of earlier ones.
-//! * P3: until the upgrade, no shard sends a kind of message that belongs to a newer feature level.
 //! * IN1 to IN5: each node's own state is sound; see [`peerage_core::invariants`]. These are
 //!   reported at the end of the run, after the findings of the oracles.
 //!
@@ -159,10 +158,7 @@ pub(crate) mod write_observer;
 pub(crate) use cluster::layouts::Layouts;
 pub(crate) use cluster::paxos::Promises;
 pub(crate) use durable_output::Acks;
-pub use history::{Claim, Fate, History, Mint, Reader, Scan, Seen, Violation, Witnessed, WriteId};
+pub use history::Violation;
+pub(crate) use history::{Claim, Fate, History, Mint, Reader, Scan, Seen, Witnessed, WriteId};
 pub(crate) use history::{Reach, Read};
 pub(crate) use truth::GroundTruth;
-
-// The released name.
-#[doc(hidden)]
-pub use history::Scan as Walk;

@@ -7,8 +7,8 @@
 //! a shard reaches a new ring epoch. A write at `local` or `each` is checked in the same way
 //! against the replicas of each site that acknowledged it.
 
-use peerage_core::causality::{ActorExt, Dot, NodeId};
-use peerage_core::cluster::{Layout, LayoutRingExt};
+use peerage_core::causality::{Dot, NodeId};
+use peerage_core::cluster::Layout;
 use peerage_core::hash::{Key, PartitionId};
 
 use super::{GroundTruth, WriteId};

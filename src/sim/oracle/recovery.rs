@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use peerage_core::causality::PartitionClock;
 use peerage_core::cluster::message::CODE_IDENTITY_CLONED;
 use peerage_core::hash::PartitionId;
-use peerage_core::store::{Damage, DiskError};
+use peerage_core::store::{Corruption, DiskError};
 
 use super::GroundTruth;
 use crate::machines::Hosts;
@@ -24,7 +24,7 @@ pub(crate) fn check_replay(
     truth: &mut GroundTruth,
     hosts: &Hosts,
     place: Place,
-    damage: &Damage,
+    damage: &Corruption,
     clocks: &BTreeMap<PartitionId, PartitionClock>,
 ) {
     let cause = truth.corruption(place).or(truth.misread(hosts, place));

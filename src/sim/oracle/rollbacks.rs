@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use peerage_core::bounds::Bound;
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{LayoutRingExt, RollbackStatus};
+use peerage_core::cluster::RollbackStatus;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::Batch;
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use peerage_core::cluster::LEVEL_MAX;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::invariants::Broken;
 use peerage_core::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
@@ -13,7 +12,6 @@ use super::clocks::Clocks;
 use super::cluster::ring_watch::RingWatch;
 use super::damage::Damages;
 use super::health::Health;
-use super::history::levels::OldLevel;
 use super::late_replies::CheckerRetries;
 use super::ledger::{Event, Ledger};
 use super::ordered::Ordered;
@@ -63,14 +61,7 @@ impl GroundTruth {
         });
         truth.history.has_single_replicas = truth.ring.founding_copies.iter().sum::<usize>() == 1;
         truth.ordered.has_primary = env.has_primary();
-        truth.history.old_level =
-            env.options.old_level().map(|level| OldLevel { level, until_us: None });
         truth
-    }
-
-    /// The highest feature level that any node has adopted.
-    pub(crate) fn feature_level(&self) -> u32 {
-        self.ring.newest.as_ref().map_or(LEVEL_MAX, |layout| layout.feature_level)
     }
 
     pub(crate) fn partition(&self, key: &Key) -> PartitionId {

@@ -7,7 +7,7 @@ use peerage_core::causality::{Dot, PartitionClock};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::ordering::OrderBy;
 use peerage_core::shard::{Batch, Record, Seq};
-use peerage_core::store::Damage;
+use peerage_core::store::Corruption;
 
 use super::hints::Hints;
 use super::{GroundTruth, Mint, ordered};
@@ -152,7 +152,7 @@ impl WriteObserver {
         &mut self,
         truth: &mut GroundTruth,
         (place, pid): (Place, u64),
-        damage: &Damage,
+        damage: &Corruption,
         clocks: &BTreeMap<PartitionId, PartitionClock>,
     ) {
         truth.budget.read(place);
@@ -256,7 +256,7 @@ mod tests {
             puts.on_recovered(
                 truth,
                 (0, 2),
-                &Damage::default(),
+                &Corruption::default(),
                 &BTreeMap::from([(partition, clock)]),
             );
             assert_eq!(world.truth.history.violations().len(), expected, "{is_on_disk}");

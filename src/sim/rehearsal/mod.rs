@@ -1,4 +1,5 @@
-//! Runs a [`Rehearsal`]: a user's own cluster and Redis commands under faults.
+//! Runs a scenario for `peerage sim`. It may be a rehearsal, which tries a user's own cluster and
+//! Redis commands under faults.
 //!
 //! The oracles that judge replies need keys and values of their own. A run with Redis commands
 //! therefore has only those that watch disks, messages and layouts, and the file's expectations.
@@ -9,12 +10,12 @@ pub mod what_if;
 
 pub use crate::report::summary;
 use crate::run::{Outcome, warnings};
-use crate::scenario::OptionsExt;
+use crate::scenario::Scenario;
 use crate::scenario::file::ParseError;
 pub use crate::scenario::redis::keys;
 pub use crate::scenario::redis::reply::Verdict;
 pub use crate::scenario::redis::traffic::recording::Recording;
-pub use crate::scenario::rehearsal::{Rehearsal, Traffic, Warning};
+pub use crate::scenario::rehearsal::{Traffic, Warning};
 use crate::trace::journal::Journal;
 pub use crate::trace::journal::{Exchange, FinalValue};
 use crate::world::World;
@@ -28,7 +29,7 @@ pub enum Keep<'a> {
     Everything,
 }
 
-impl Rehearsal {
+impl Scenario {
     /// Runs it. An error is a part of the file that the simulated cluster has refused.
     pub fn run(&self, keep: Keep<'_>) -> Result<Outcome, ParseError> {
         let mut world = self.world(keep != Keep::Nothing);
@@ -45,10 +46,9 @@ impl Rehearsal {
     }
 
     pub(crate) fn world(&self, keeps_trace: bool) -> World {
-        let mut world =
-            self.scenario.options.in_force(|| World::new(self.scenario.clone(), keeps_trace));
+        let mut world = self.options.in_force(|| World::new(self.clone(), keeps_trace));
         if !self.uses_redis() {
-            world.env.trace.journal = Journal::of_typed_clients(&self.scenario, &self.lines);
+            world.env.trace.journal = Journal::of_typed_clients(self);
         }
         world.env.trace.journal.lines = self.lines.clone();
         for Warning { line, text } in &self.warnings {
@@ -58,7 +58,7 @@ impl Rehearsal {
     }
 
     fn execute(&self, mut world: World) -> Result<Outcome, ParseError> {
-        self.scenario.options.in_force(|| {
+        self.options.in_force(|| {
             if self.uses_redis() {
                 run::run_phases(&mut world, self)?;
             } else {
@@ -68,9 +68,7 @@ impl Rehearsal {
             warnings::finish(&mut world);
             let mut outcome = crate::run::into_outcome(world);
             let exchanges = &outcome.trace.journal.exchanges;
-            if self.uses_redis()
-                || !exchanges.is_empty() && !self.scenario.options.has_random_clients()
-            {
+            if self.uses_redis() || !exchanges.is_empty() && !self.options.has_random_clients() {
                 // Every report counts the user's requests, not those of the setup and the checks.
                 let (counts, tally) = (summary::Counts::of(exchanges), &mut outcome.tally);
                 [tally.operations, tally.ok, tally.refused, tally.unknown] =

@@ -14,11 +14,11 @@ use crate::clients::io::Connection;
 use crate::machines::SimEvent;
 use crate::run;
 use crate::scenario::Place;
+use crate::scenario::Scenario;
 use crate::scenario::file::ParseError;
 use crate::scenario::redis::keys::{KeyShape, filling, usage};
 use crate::scenario::redis::reply::Verdict;
 use crate::scenario::redis::workload::Workload;
-use crate::scenario::rehearsal::Rehearsal;
 use crate::text::span;
 use crate::workloads::rehearsed::{CONNECTIONS_MAX, RedisClients, losses};
 use crate::world::World;
@@ -28,15 +28,15 @@ const WARM_UP_US: u64 = 3_000_000;
 /// How long clients that have fallen behind may go on after the end.
 const BACKLOG_US_MAX: u64 = 3_600_000_000;
 
-pub(super) fn run_phases(world: &mut World, rehearsal: &Rehearsal) -> Result<(), ParseError> {
+pub(super) fn run_phases(world: &mut World, scenario: &Scenario) -> Result<(), ParseError> {
     marks::take();
-    prepare(world, rehearsal);
+    prepare(world, scenario);
     run::disturb_bootstrap(world);
     let founders: Vec<Place> = (0..world.env.options.founders()).collect();
     if world.wait(|world| world.hosts.is_one_cluster(&founders)) {
         world.run_until(world.env.now_us + WARM_UP_US);
-        admin::set_up(world, &rehearsal.cluster)?;
-        create_keys(world, &rehearsal.workload, &founders);
+        admin::set_up(world, &scenario.cluster)?;
+        create_keys(world, &scenario.workload, &founders);
         work(world);
         world.heal();
         let healed_us = world.env.now_us;
@@ -49,9 +49,9 @@ pub(super) fn run_phases(world: &mut World, rehearsal: &Rehearsal) -> Result<(),
     Ok(())
 }
 
-fn prepare(world: &mut World, Rehearsal { cluster, workload, .. }: &Rehearsal) {
+fn prepare(world: &mut World, Scenario { cluster, workload, .. }: &Scenario) {
     world.truth.ordered.has_user_keys = true;
-    world.env.options.log.extras.is_rehearsal = true;
+    world.env.options.is_rehearsal = true;
     *world.clients.family_mut() = RedisClients::new(workload, world.connections.len());
     world.connections.resize_with(CONNECTIONS_MAX, Connection::default);
     world.env.trace.journal.notes.clone_from(&workload.notes);

@@ -8,12 +8,13 @@ use serde::Serialize;
 
 use crate::report::summary::{Counts, Summary};
 use crate::run::Outcome;
-use crate::scenario::faults::{Fault, NodeFault, RingStep, Unsynced};
+use crate::scenario::Scenario;
+use crate::scenario::faults::{Fault, NodeFault, Unsynced};
 use crate::scenario::file::ParseError;
 use crate::scenario::redis::reply::Verdict;
 use crate::scenario::redis::words;
 use crate::scenario::redis::workload::{Origin, Request};
-use crate::scenario::rehearsal::{Lines, Rehearsal};
+use crate::scenario::rehearsal::Lines;
 use crate::scenario::{Action, Place, Step};
 use crate::trace::journal::Audit;
 
@@ -67,14 +68,14 @@ pub struct Stop {
     pub longest_outage_us: u64,
 }
 
-impl Rehearsal {
+impl Scenario {
     /// Drops the faults and the expectations, and adds everyday commands if there are no others.
     pub fn keep_only_workload(&mut self) {
-        self.scenario.steps.clear();
-        self.scenario.expects.clear();
+        self.steps.clear();
+        self.expects.clear();
         self.lines = Lines::default();
         self.warnings.clear();
-        self.scenario.options = self.scenario.options.clone().without_draws();
+        self.options = self.options.clone().without_draws();
         let groups = self.nodes_by_site(&[]);
         let workload = Arc::make_mut(&mut self.workload);
         for request in workload.requests.iter_mut().filter(|it| !it.origin.expected.is_empty()) {
@@ -89,7 +90,7 @@ impl Rehearsal {
         for (site, via) in groups.into_iter().enumerate() {
             let sender = workload.sender(&format!("app{}", site + 1), true);
             let origin = Arc::new(Origin { sender, via, ..Origin::default() });
-            let end_us = self.scenario.options.duration_us;
+            let end_us = self.options.duration_us;
             // A long run gets fewer rounds a second.
             let step_us = EVERYDAY_US.max(usize::try_from(end_us / 3_000).unwrap_or(usize::MAX));
             for (at_us, round) in (0..end_us).step_by(step_us).zip(0..) {
@@ -110,7 +111,7 @@ impl Rehearsal {
 
     /// No fault; the loss of each node, zone and site; each cut; and a rolling restart.
     pub fn cases(&self, during_us: &Range<u64>) -> Vec<Case> {
-        let (nodes, sites) = (self.scenario.options.nodes, self.scenario.options.sites());
+        let (nodes, sites) = (self.options.nodes, self.options.sites());
         let plan = Plan { nodes, during_us };
         let mut cases = vec![Case { name: String::from("no fault"), ..Case::default() }];
         cases.extend(
@@ -150,15 +151,14 @@ impl Rehearsal {
     }
 
     pub fn try_case(&self, case: &Case) -> Result<Finding, ParseError> {
-        let mut rehearsal = self.clone();
+        let mut scenario = self.clone();
         for (at_us, fault) in case.faults.iter().cloned() {
-            let scenario = &mut rehearsal.scenario;
             scenario.options.duration_us = scenario.options.duration_us.max(at_us);
             scenario.steps.push(Step { at_us, action: Action::Fault(fault) });
         }
-        let mut world = rehearsal.world(false);
+        let mut world = scenario.world(false);
         world.env.trace.journal.audit.clone_from(&case.audit);
-        Ok(Finding { fault: case.name.clone(), ..Finding::of(&rehearsal.execute(world)?) })
+        Ok(Finding { fault: case.name.clone(), ..Finding::of(&scenario.execute(world)?) })
     }
 }
 
@@ -199,7 +199,7 @@ impl Plan<'_> {
             .filter(|it| it.0 <= end_us)
             .flat_map(|(at_us, place)| {
                 [
-                    (at_us, Fault::Node(place, NodeFault::Ring(RingStep::Stop))),
+                    (at_us, Fault::Node(place, NodeFault::Stop)),
                     (at_us + DOWN_US, Fault::Start(place)),
                 ]
             })

@@ -116,10 +116,10 @@ impl Builder<'_> {
         let asking = scenario.clients.len()
             + options.clients
             + piping
-            + usize::from(options.log.transactions > 0)
+            + usize::from(options.transactions > 0)
                 * (crate::workloads::transactions::uploads::CONNECTIONS
                     + crate::workloads::transactions::backups::CONNECTIONS)
-            + usize::from(options.log.transactions);
+            + usize::from(options.transactions);
         for client in clients {
             self.lanes.insert(trace::Lane::Client(client), lanes.len());
             let exchange =

@@ -65,7 +65,7 @@ impl<'a> Document<'a> {
             story: kept.whole(replay, ROWS_MAX),
             clients: Summary::of(outcome),
             diagrams: requests::diagrams(&kept, replay),
-            warnings: outcome.trace.account.shown_warnings(),
+            warnings: outcome.account.shown_warnings(),
             class: verdict::Class::worst(outcome),
             excuses: verdict::excuses(outcome),
             remarks: verdict::lines(outcome),

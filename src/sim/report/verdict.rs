@@ -101,7 +101,7 @@ impl Class {
 /// The excuses of a run, the most harmful first.
 pub fn excuses(outcome: &Outcome) -> Vec<Excuse> {
     let since_birth = |at_us: u64| at_us.min(outcome.ended_us).saturating_sub(outcome.born_us);
-    let excuses = outcome.trace.account.excuses.iter().map(|(reason, key, cause)| Excuse {
+    let excuses = outcome.account.excuses.iter().map(|(reason, key, cause)| Excuse {
         reason: reason.text,
         harm: reason.harm,
         key: key.map(|key| key.bytes.escape_ascii().to_string()),
@@ -134,7 +134,7 @@ pub fn lines(outcome: &Outcome) -> Vec<String> {
 
 /// Whether an oracle has excused the loss of an acknowledged write or delete.
 pub fn has_excused_losses(outcome: &Outcome) -> bool {
-    outcome.trace.account.excuses.iter().any(|(reason, ..)| reason.harm == Harm::Loss)
+    outcome.account.excuses.iter().any(|(reason, ..)| reason.harm == Harm::Loss)
 }
 
 /// Whether the run has found anything that forbids the claim that nothing was lost.
@@ -172,7 +172,7 @@ mod tests {
 
         outcome.violations.clear();
         let cause = Cause::new("wipe", outcome.born_us..=outcome.born_us + 1_000_000).at(1);
-        outcome.trace.account.excuses.grant(LOST_WRITE, Some(&Key::plain("k")), Some(cause));
+        outcome.account.excuses.grant(LOST_WRITE, Some(&Key::plain("k")), Some(cause));
         assert_eq!(lost(&outcome), None);
         let reason = LOST_WRITE.text;
         let line = format!("LOST, but excused: {reason} (key k; wipe on n2, 0 s to 1.0 s)");

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use crate::run::Outcome;
-use crate::scenario::OptionsExt;
 use crate::scenario::faults::{
     BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
     RotTarget,
@@ -83,7 +82,7 @@ pub(super) fn options_in_words(options: &Options) -> Vec<(&'static str, String)>
         ("clock jump every", options.clock_every_us),
         ("bit rot every", options.rot_every_us),
         ("disk error every", options.disk_error_every_us),
-        ("misplaced write every", options.astray_every_us),
+        ("misplaced write every", options.bad_write_every_us),
         ("full disk every", options.disk_full_every_us),
         ("slow disk every", options.slow_disk_every_us),
         ("half request every", options.client_every_us),
@@ -91,7 +90,7 @@ pub(super) fn options_in_words(options: &Options) -> Vec<(&'static str, String)>
     for (name, every_us) in rates.into_iter().filter(|(_, every_us)| *every_us > 0) {
         words.push((name, span(every_us)));
     }
-    if let Some(bug) = options.bug() {
+    if let Some(bug) = options.planted {
         words.push(("planted bug", bug.name().to_owned()));
     }
     words
@@ -134,6 +133,15 @@ fn node_fault_in_words(fault: NodeFault) -> String {
         NodeFault::Wipe => String::from("its directory is wiped"),
         NodeFault::Backup => String::from("its directory is backed up"),
         NodeFault::Restore => String::from("its directory is restored from the backup"),
+        NodeFault::Aim(aim) => format!("is to fail once {}", aim.point),
+        NodeFault::Stop => String::from("stops gracefully"),
+        NodeFault::FullMemory(0) => String::from("has free memory again"),
+        NodeFault::FullMemory(_) | NodeFault::MemoryStaysFull => String::from("runs out of memory"),
+        NodeFault::DiskStaysFull => String::from("runs out of disk space"),
+        NodeFault::Reload(memory, rate) => {
+            format!("gets {memory} MiB of memory, and repairs at {rate} KiB/s")
+        }
+        NodeFault::RestoreWithFlag => String::from("is restored, and starts with --restored"),
         NodeFault::Ring(step) => step.describe(),
         NodeFault::Clone(of) => format!("runs from a copy of the directory of n{}", of + 1),
     }
@@ -162,8 +170,8 @@ fn disk_fault_in_words(fault: &DiskFault) -> String {
             }
         }
         DiskFault::Error(number) => format!("disk operation {number} from now fails"),
-        DiskFault::Astray(BadWrite::Lost) => String::from("the next write is lost"),
-        DiskFault::Astray(BadWrite::Misdirected) => String::from("the next write is misdirected"),
+        DiskFault::BadWrite(BadWrite::Lost) => String::from("the next write is lost"),
+        DiskFault::BadWrite(BadWrite::Misdirected) => String::from("the next write is misdirected"),
         DiskFault::LoseFile => String::from("a segment is deleted"),
         DiskFault::Full { span_us, .. } => format!("disk full for {}", span(*span_us)),
         DiskFault::Slow { span_us, .. } => format!("disk slow for {}", span(*span_us)),

@@ -30,6 +30,7 @@ use crate::oracle::{GroundTruth, Violation, rollbacks};
 use crate::scenario::{Action, Answered, Expectation, Place, Scenario, Step};
 use crate::text::at_line;
 use crate::trace::Trace;
+use crate::trace::account::Account;
 use crate::trace::tally::Tally;
 use crate::workloads::buckets::create_buckets;
 use crate::workloads::{
@@ -61,6 +62,8 @@ pub struct Outcome {
     pub violations: Vec<Violation>,
     /// Counters of the run.
     pub tally: Tally,
+    /// What the run has checked, injected and excused.
+    pub account: Account,
     /// Number of acknowledged writes.
     pub acknowledged: usize,
     /// Number of keys that more than one write competed for.
@@ -77,7 +80,7 @@ pub struct Outcome {
 
 impl World {
     /// A new simulation, in which every founding node starts within the first 100 ms.
-    pub fn new(scenario: Scenario, keep_trace: bool) -> Self {
+    pub(crate) fn new(scenario: Scenario, keep_trace: bool) -> Self {
         Self::assemble(scenario, keep_trace, workloads::clients)
     }
 }
@@ -86,8 +89,9 @@ impl World {
 ///
 /// # Panics
 ///
-/// When its options name a bug in a build that has none.
+/// When its options name a bug in a build that has none, or it is a rehearsal.
 pub fn run(scenario: Scenario, keep_trace: bool) -> Outcome {
+    assert!(!scenario.uses_redis(), "only `Scenario::run` sends Redis commands");
     scenario.options.clone().in_force(|| execute(World::new(scenario, keep_trace)))
 }
 
@@ -97,7 +101,7 @@ pub(crate) fn run_with(
     scenario: Scenario,
     driver: Driver,
 ) -> (Outcome, Driver, BTreeMap<Key, Vec<Bytes>>) {
-    bounds::with(&scenario.options.log.extras.bounds.changed(), || {
+    bounds::with(&scenario.options.bounds.changed(), || {
         let mut world = World::new(scenario, false);
         world.driver = Some(driver);
         run_phases(&mut world);
@@ -162,12 +166,13 @@ pub(crate) fn run_phases(world: &mut World) {
 pub(crate) fn into_outcome(mut world: World) -> Outcome {
     world.truth.history.report_deferred();
     world.note_violations();
-    world.env.trace.account = account::close(&mut world);
+    let account = account::close(&mut world);
     world.env.tally.spared = world.truth.budget.spared;
-    world.env.tally.excused_keys = world.env.trace.account.excuses.keys_with_losses() as u64;
+    world.env.tally.excused_keys = account.excuses.keys_with_losses() as u64;
     Outcome {
         violations: world.truth.history.violations().to_vec(),
         tally: world.env.tally,
+        account,
         acknowledged: world.truth.history.acknowledged()
             + world.truth.ordered.acknowledged
             + world.clients.acknowledged(),
@@ -190,7 +195,7 @@ impl Outcome {
 
 /// Injects faults during bootstrap and then heals them, after which bootstrap must complete.
 pub(crate) fn disturb_bootstrap(world: &mut World) {
-    let span_us = world.env.options.birth_trouble_us;
+    let span_us = world.env.options.bootstrap_faults_us;
     if span_us == 0 {
         return;
     }
@@ -294,8 +299,6 @@ fn check_final_state(world: &mut World) {
             world.truth.history.violate("V1 a healed cluster serves reads", &key, text);
             return;
         }
-        // The second round also shows that an upgrade changes no value.
-        world.finish_upgrade();
     }
     world.env.books.check("D1 T1 V1");
     races::check_final_state(world);

@@ -16,8 +16,8 @@ use crate::world::World;
 /// Checks the first layout against the pin, which assumes that all founders take part in it.
 pub(crate) fn check_pin(world: &mut World) {
     let Some(pin) = world.env.options.pin() else { return };
-    let found = replicas(world, &pin.key());
-    if pin.replicas().iter().any(|place| !found.contains(place)) {
+    let found = replicas(world, &pin.key);
+    if pin.replicas.iter().any(|place| !found.contains(place)) {
         let text = "`pin` was ignored, because the cluster formed without some of its nodes";
         world.env.books.warn(None, text.into());
     }
@@ -55,7 +55,7 @@ fn failed_key_that_moves(world: &World) -> Option<Key> {
     let (truth, options) = (&world.truth, &world.env.options);
     let key = &truth.history.violations().first().filter(|first| first.invariant == SCENARIO)?.key;
     let is_pinned =
-        options.pin().is_some_and(|pin| truth.partition(&pin.key()) == truth.partition(key));
+        options.pin().is_some_and(|pin| truth.partition(&pin.key) == truth.partition(key));
     let moves =
         !is_pinned && !world.env.has_primary() && replicas(world, key).len() < options.founders();
     (moves && !key.bytes.is_empty() && world.scenario.faults() > 0).then(|| key.clone())

@@ -8,7 +8,7 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::bounds::stream;
-use super::faults::{Fault, NodeFault, RingStep};
+use super::faults::{Fault, NodeFault};
 use super::options::Options;
 use super::{Action, Place, Step};
 
@@ -21,22 +21,22 @@ const COPY_US: u64 = 9_000_000;
 /// members than replicas, so that a majority of the one is none of the other.
 pub(crate) fn draw_options(options: &mut Options) {
     let mut rng = stream(options.seed, "absent witness");
-    if !rng.random_ratio(1, 9)
-        || !options.sites().is_empty()
-        || options.log.mode != Mode::Masterless
-    {
+    if !rng.random_ratio(1, 9) || !options.sites().is_empty() || options.mode != Mode::Masterless {
         return;
     }
-    let (nodes, calm) = ([3, 4, 5, 5][rng.random_range(0..4)], Options::calm(options.seed));
-    let mut log = calm.log;
-    log.conditional = 50;
-    (log.extras.absent_witness, log.extras.bounds) = (true, options.log.extras.bounds);
-    *options = Options { nodes, log, duration_us: 26_000_000, ..calm };
+    *options = Options {
+        nodes: [3, 4, 5, 5][rng.random_range(0..4)],
+        conditional: 50,
+        absent_witness: true,
+        bounds: options.bounds,
+        duration_us: 26_000_000,
+        ..Options::calm(options.seed)
+    };
 }
 
 /// The faults, if the run has them.
 pub(crate) fn draw_steps(options: &Options) -> Vec<Step> {
-    if !options.log.extras.absent_witness {
+    if !options.absent_witness {
         return Vec::new();
     }
     let mut rng = stream(options.seed, "steps of an absent witness");
@@ -50,7 +50,7 @@ pub(crate) fn draw_steps(options: &Options) -> Vec<Step> {
     match variant {
         0 | 5 => plan.push((COPY_US, Fault::Node(other, NodeFault::Clone(node)))),
         1 | 2 => {
-            plan.extend(restore(NodeFault::Ring(RingStep::RestoreWithFlag)));
+            plan.extend(restore(NodeFault::RestoreWithFlag));
             // The flag needs neither the witness's memory nor a start that survives.
             let victim = if rng.random() { witness } else { node };
             let crash_us = COPY_US + (1_u64 << rng.random_range(8..22_u32));

@@ -11,9 +11,9 @@ use rand::{RngExt as _, SeedableRng as _};
 /// A drawn value is at most this multiple of the smallest one.
 const SPREAD: u64 = 4;
 
-/// The value of every bound. They are stored inline, because the released `LogOptions` is `Copy`.
+/// The value of every bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bounds([u64; Bound::ALL.len()]);
+pub struct Bounds([u64; Bound::ALL.len()]);
 
 impl Default for Bounds {
     fn default() -> Self {

@@ -18,7 +18,7 @@ impl Options {
     /// Half of the masterless seeds have three nodes, unless they get sites.
     pub(super) fn draw_size(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ SIZE_STREAM);
-        if rng.random() && self.log.mode == Mode::Masterless {
+        if rng.random() && self.mode == Mode::Masterless {
             (self.nodes, self.replicas) = (3, self.replicas.min(3));
             self.newcomers /= 2;
         }
@@ -29,9 +29,16 @@ impl Options {
     pub(super) fn draw_broken_minority(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ MINORITY_STREAM);
         if rng.random_ratio(1, 12) {
-            let Self { seed, nodes, shards, mut log, .. } = self.clone().without_draws();
-            (log.extras.probers, log.extras.broken_minority) = (2, true);
-            *self = Self { nodes: nodes.max(3), shards, log, ops_per_s: 30, ..Self::calm(seed) };
+            *self = Self {
+                nodes: self.nodes.max(3),
+                shards: self.shards,
+                mode: self.mode,
+                conditional: self.conditional,
+                probers: 2,
+                broken_minority: true,
+                ops_per_s: 30,
+                ..Self::calm(self.seed)
+            };
             if rng.random_ratio(1, 3) {
                 self.network.loss = rng.random_range(1..=LOSS_MAX);
             }
@@ -47,16 +54,16 @@ impl Options {
             for every_us in blind {
                 *every_us *= 2;
             }
-            self.log.extras.aim_every_us = rng.random_range(1_000_000..=5_000_000);
+            self.aim_every_us = rng.random_range(1_000_000..=5_000_000);
         }
     }
 
     /// The fault budget spares one or two replicas entirely, so those get more corruption here.
     pub(super) fn draw_data_loss(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ LOSS_STREAM);
-        if !self.log.extras.disaster && self.sites().is_empty() {
-            self.log.extras.corruption = rng.random_ratio(if self.replicas < 3 { 3 } else { 1 }, 4);
-            self.log.extras.lax_durability = rng.random_ratio(1, 6);
+        if !self.disaster && self.sites().is_empty() {
+            self.corruption = rng.random_ratio(if self.replicas < 3 { 3 } else { 1 }, 4);
+            self.lax_durability = rng.random_ratio(1, 6);
         }
     }
 }
@@ -70,10 +77,10 @@ mod tests {
     fn default_seeds_draw_each_kind_of_run_often() {
         let seeds: Vec<_> = (1..=1_000).map(|seed| Scenario::random(seed).options).collect();
         let count = |has: fn(&Options) -> bool| seeds.iter().filter(|it| has(it)).count();
-        assert!(count(|it| it.nodes == 3 && it.log.mode == Mode::Masterless) >= 200);
-        assert!(count(|it| it.log.extras.aim_every_us > 0) >= 250);
-        assert!(count(|it| it.log.extras.broken_minority) >= 40);
-        assert!(count(|it| it.log.extras.corruption && it.replicas < 3) >= 40);
-        assert!(count(|it| it.log.extras.lax_durability) >= 60);
+        assert!(count(|it| it.nodes == 3 && it.mode == Mode::Masterless) >= 200);
+        assert!(count(|it| it.aim_every_us > 0) >= 250);
+        assert!(count(|it| it.broken_minority) >= 40);
+        assert!(count(|it| it.corruption && it.replicas < 3) >= 40);
+        assert!(count(|it| it.lax_durability) >= 60);
     }
 }

@@ -43,7 +43,7 @@ pub struct DiskFaults {
     /// Creating a file fails with "too many open files".
     pub open_error: u32,
     /// Whether unsynced directory operations may survive a power loss in any combination.
-    pub names_reorder: bool,
+    pub reorder_directory_ops: bool,
     /// Capacity in bytes.
     pub capacity: u64,
 }
@@ -51,7 +51,7 @@ pub struct DiskFaults {
 /// The processor time of a shard's work, in microseconds; 0 by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_field_names, reason = "names end with their unit")]
-pub(crate) struct Costs {
+pub struct Costs {
     /// For each request or message that it takes.
     pub(crate) input_us: u64,
     /// For each message that it sends to another node, alone or in a bundle.
@@ -99,7 +99,7 @@ impl Default for DiskFaults {
             sync_error: 0,
             read_flip: 0,
             open_error: 0,
-            names_reorder: false,
+            reorder_directory_ops: false,
             capacity: u64::MAX,
         }
     }

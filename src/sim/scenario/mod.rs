@@ -6,14 +6,12 @@
 
 pub(crate) mod absent_witness;
 pub(crate) mod bounds;
-mod extras;
 mod failures;
 pub(crate) mod faults;
 pub(crate) mod file;
 mod growth;
 pub(crate) mod hardware;
 pub(crate) mod keyspace;
-mod levels;
 pub(crate) mod options;
 pub(crate) mod ordered;
 pub(crate) mod outage;
@@ -25,20 +23,21 @@ pub(crate) mod ring_failure;
 pub(crate) mod sites;
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use peerage_core::api::Consistency;
 use peerage_core::hash::{Fingerprint, Key};
 
-pub use extras::OptionsExt;
 use faults::Fault;
-pub use levels::OptionsLevelExt;
+use file::ParseError;
 use options::Options;
 use ordered::Conditional;
-pub use random::{OptionsDrawExt, ScenarioExt};
+use redis::workload::Workload;
+use rehearsal::{Cluster, Lines, Traffic, Warning};
 
 /// The complete input of a run: equal scenarios produce identical runs, event by event.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Scenario {
     /// The scenario's name.
     pub name: String,
@@ -50,6 +49,32 @@ pub struct Scenario {
     pub steps: Vec<Step>,
     /// Final expectations, in addition to the invariants that are always checked.
     pub expects: Vec<Expectation>,
+    /// The recordings that the file names.
+    pub traffic: Traffic,
+    /// Whether the run is a rehearsal, in which clients send the Redis commands of `workload`.
+    pub(crate) uses_redis: bool,
+    pub(crate) cluster: Cluster,
+    /// The Redis commands, with those that stand for the typed requests of `steps`.
+    pub(crate) workload: Arc<Workload>,
+    /// What in the file cannot be combined with Redis commands.
+    pub(crate) obstacles: Vec<ParseError>,
+    pub(crate) lines: Lines,
+    /// The warnings about the text of the file.
+    pub(crate) warnings: Vec<Warning>,
+}
+
+/// Compares only what decides the run, so that a scenario equals its copy in a file.
+impl PartialEq for Scenario {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+            && self.options == other.options
+            && self.clients == other.clients
+            && self.steps == other.steps
+            && self.expects == other.expects
+            && self.uses_redis == other.uses_redis
+            && (!self.uses_redis
+                || self.cluster == other.cluster && self.workload == other.workload)
+    }
 }
 
 /// A scheduled action.
@@ -234,8 +259,20 @@ impl Scenario {
 
     /// A scenario without steps, with only the random load and faults of its options.
     pub fn of(name: impl Into<String>, options: Options) -> Self {
-        let (clients, steps, expects) = (Vec::new(), Vec::new(), Vec::new());
-        Self { name: name.into(), options, clients, steps, expects }
+        Self {
+            name: name.into(),
+            options,
+            clients: Vec::new(),
+            steps: Vec::new(),
+            expects: Vec::new(),
+            traffic: Traffic::default(),
+            uses_redis: false,
+            cluster: Cluster::default(),
+            workload: Arc::default(),
+            obstacles: Vec::new(),
+            lines: Lines::default(),
+            warnings: Vec::new(),
+        }
     }
 
     /// Number of fault steps.
@@ -253,7 +290,7 @@ impl Scenario {
         let mut clients = self.clients.clone();
         clients.extend((1..=self.options.clients).map(|number| format!("c{number}")));
         let options = self.options.clone().without_draws();
-        Self { options, clients, steps, ..self.clone() }
+        Self { clients, steps, expects: self.expects.clone(), ..Self::of(&self.name, options) }
     }
 }
 

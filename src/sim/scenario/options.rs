@@ -3,15 +3,20 @@
 //! Swarm testing: each fault family is disabled in about half of the seeds, so that a bug that one
 //! family masks shows up in another run. Source: Groce et al., "Swarm Testing", ISSTA 2012.
 
+use peerage_core::api::Mode;
+use peerage_core::bounds;
 use peerage_core::cluster::GOSSIP_MS_DEFAULT;
 use peerage_core::limits::{DOT_LOG_ENTRIES_MAX, HINT_BYTES_DEFAULT};
-use peerage_core::planted::Bug;
+use peerage_core::planted::{self, Bug};
 use peerage_core::shard::SyncConfig;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::hardware::{DiskFaults, NetworkFaults};
-use super::ordered::LogOptions;
+use super::bounds::Bounds;
+use super::hardware::{Costs, DiskFaults, NetworkFaults};
+use super::outage::Outage;
+use super::pin::Pin;
+use super::sites::{IndexSet, Sites};
 
 /// The parameters of a run. Times are in virtual microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +39,7 @@ pub struct Options {
     /// Size of a node's record cache; other records are read from disk.
     pub cache_bytes: usize,
     /// Size of the dot log, in events. Anti-entropy falls back to comparing keys for older ones.
-    pub dots_named: usize,
+    pub dot_log_entries: usize,
     /// Keys per round of anti-entropy key comparison, at most one page.
     pub range_keys: u16,
     /// Maximum size of a node's hints, in bytes.
@@ -46,26 +51,26 @@ pub struct Options {
     /// Total request rate of the random clients, assuming instant replies.
     pub ops_per_s: u64,
     /// Random operations, out of ten, for which the client picks a new node.
-    pub roams: u8,
+    pub switch_node: u8,
     /// Number of keys that the random clients use.
     pub keys: usize,
     /// Reads, out of ten, after which the client deletes the key at once.
-    pub regrets: u8,
+    pub delete_after_read: u8,
     /// Whether key popularity is skewed rather than uniform.
     pub skewed: bool,
     /// Whether clients use a sliding window of keys, leaving earlier keys untouched.
-    pub moves_on: bool,
+    pub sliding_keys: bool,
     /// Percentage of random operations that are batches.
-    pub bulks: u8,
+    pub batch_percent: u8,
     /// Random batches, out of ten, that are forced to level `one`, besides those that draw that
     /// level anyway.
-    pub hasty: u8,
+    pub batches_at_one: u8,
     /// Percentage of random writes that have a TTL.
-    pub ends: u8,
+    pub ttl_percent: u8,
     /// Maximum TTL.
     pub ttl_us: u64,
     /// Attempts per write, sent under one request id through successive nodes.
-    pub tries: u8,
+    pub attempts: u8,
     /// Whether clients use session tokens. If so, they use level `one` more often.
     pub sessions: bool,
     /// Network latency and fault rates.
@@ -75,9 +80,9 @@ pub struct Options {
     /// Maximum latency of a disk operation.
     pub disk_us: u64,
     /// Whether some nodes stay down at the end until a healed majority has shown liveness.
-    pub core_first: bool,
+    pub majority_first: bool,
     /// Number of node crashes during cluster bootstrap.
-    pub birth_crashes: usize,
+    pub bootstrap_crashes: usize,
     /// Mean time between process crashes. For this and the other fault intervals, 0 means never.
     pub crash_every_us: u64,
     /// Mean time between power losses, at one or more nodes.
@@ -103,13 +108,13 @@ pub struct Options {
     /// Mean time between bucket creations, which require consensus on a new layout.
     pub layout_every_us: u64,
     /// Duration of the faults during cluster bootstrap, after which they are healed.
-    pub birth_trouble_us: u64,
+    pub bootstrap_faults_us: u64,
     /// Mean time between bit rot faults.
     pub rot_every_us: u64,
     /// Mean time between disk I/O errors.
     pub disk_error_every_us: u64,
     /// Mean time between lost or misdirected writes.
-    pub astray_every_us: u64,
+    pub bad_write_every_us: u64,
     /// Mean time between disk-full periods.
     pub disk_full_every_us: u64,
     /// Mean time between periods in which a disk is slow or stuck.
@@ -117,9 +122,9 @@ pub struct Options {
     /// Mean time between truncated client requests.
     pub client_every_us: u64,
     /// Random writes, per thousand, that carry a forged context token.
-    pub forgeries: u16,
+    pub forged_contexts: u16,
     /// Random operations, per thousand, that are SCAN, COUNT or EXPLAIN.
-    pub looks: u16,
+    pub scans: u16,
     /// Random values, per thousand, that are large (up to 9 KiB).
     pub large: u16,
     /// Number of nodes that join after bootstrap, and take their share of the data.
@@ -128,14 +133,113 @@ pub struct Options {
     pub ring_every_us: u64,
     /// Number of clients that send RESP pipelines and check them against a sequential model.
     pub pipelines: u8,
-    /// The mode of the cluster, and the share of conditional writes.
-    pub log: LogOptions,
     /// Whether one more client turns search on and searches throughout the run.
     pub search: bool,
+    /// The mode of the cluster. In primary-secondary mode the first node prefers to be the primary,
+    /// and the numbers of partitions and replicas are ignored.
+    pub mode: Mode,
+    /// In masterless mode, the percentage of random operations that are on keys of the log.
+    pub conditional: u8,
+    /// Redis clients that run transactions and a job queue.
+    pub transactions: u8,
+    /// The timeouts and table sizes of the core.
+    pub bounds: Bounds,
+    pub outage: Outage,
+    /// The rate of successful operations that the random clients try to reach; 0 means none.
+    pub catch_up_per_s: u64,
+    /// Whether clients leave out most of the requests that test little (`clients/pace.rs`).
+    pub frugal: bool,
+    /// Redis clients that race plain and log writes on the same keys.
+    pub racers: u8,
+    /// Redis clients that run transactions across partitions beside plain reads and writes.
+    pub spanning: u8,
+    /// Redis clients that draw from the whole command table.
+    pub commands: u8,
+    /// Whether an operator makes the racers' databases single partitions.
+    pub single_partition: bool,
+    /// Redis clients that write the counters, sets and hashes of a convergent bucket.
+    pub mergers: u8,
+    /// Redis clients that fill and read an evicting bucket.
+    pub cachers: u8,
+    /// Redis clients that write with the context of their own last write.
+    pub chain_writers: u8,
+    /// Redis clients of a bucket that an operator converts to and from a single partition.
+    pub converters: u8,
+    /// Clients that keep a copy of a bucket by following the change feed.
+    pub consumers: u8,
+    /// The size of each shard's journal for that feed; 0 means the usual one.
+    pub journal_bytes: usize,
+    /// Redis clients that check that a healthy majority serves writes through the log.
+    pub probers: u8,
+    /// Redis clients that check that one failure during a ring change stops nothing.
+    pub ring_probers: u8,
+    /// Whether the run draws one ring change, and the failure of one node during it.
+    pub ring_failure: bool,
+    /// Whether the run draws one restore or clone while those who could reveal it are cut off.
+    pub absent_witness: bool,
+    /// Each node's rate limit for anti-entropy and transfers; 0 means the usual one.
+    pub sync_bytes_per_s: u64,
+    /// Redis clients that subscribe to the messages of one more.
+    pub subscribers: u8,
+    /// Redis clients that cache the keys which one more writes.
+    pub trackers: u8,
+    /// Redis clients that all send a long pipeline at once.
+    pub flooders: u8,
+    /// The commands of each such pipeline.
+    pub flood_commands: usize,
+    /// The time before each flood, in microseconds.
+    pub flood_interval_us: u64,
+    /// The processor time that shards pay for their work.
+    pub costs: Costs,
+    /// The size of the pages of collections; 0 means the usual one.
+    pub page_bytes: usize,
+    /// The pause between the ranges of the content check, in microseconds; 0 disables it.
+    pub content_check_us: u64,
+    /// Whether the run ends with the loss of most replicas of large collections.
+    pub disaster: bool,
+    /// Whether it ends with corruption beyond the fault budget.
+    pub corruption: bool,
+    /// Whether it ends with crashes at durability `interval` or `os`.
+    pub lax_durability: bool,
+    /// Whether the links of a minority stay broken for long spells.
+    pub broken_minority: bool,
+    /// Whether a client compares the health of nodes with what its requests get.
+    pub health_checks: bool,
+    /// Whether the founders fill up before the newcomers join.
+    pub full_join: bool,
+    /// Mean time between graceful stops, in microseconds; 0 means never.
+    pub stop_every_us: u64,
+    /// The same for long spells in which one node is sick.
+    pub sickness_every_us: u64,
+    /// The same for faults that wait for a coverage point.
+    pub aim_every_us: u64,
+    /// Whether it runs a user's commands. At their size, constant scrubbing and the watch over
+    /// each restart (V4) would take much of the time, so it does without them.
+    pub is_rehearsal: bool,
+    pub sites: Sites,
+    /// The key whose replicas the scenario has chosen.
+    pub pin: Option<Pin>,
+    /// The random clients that mostly use the level `local`, and sometimes `each`.
+    pub local_clients: IndexSet,
+    /// How many they are; the first ones.
+    pub random_local_clients: u8,
+    /// The random clients that mostly use the level `available`.
+    pub available_clients: IndexSet,
+    /// How many they are; the last ones.
+    pub random_available_clients: u8,
+    /// Whether the final checks split the cluster, and ask both sides at `available`.
+    pub final_split: bool,
+    /// Mean time between cuts and outages of whole sites, in microseconds; 0 means never.
+    pub site_cut_every_us: u64,
+    /// The same for losses, removals and new replication factors of sites.
+    pub site_change_every_us: u64,
+    /// The same for changes of a node's memory budget and repair rate.
+    pub reload_every_us: u64,
 }
 
 impl Options {
     /// Options for a run without faults.
+    #[expect(clippy::too_many_lines, reason = "it is one table")]
     pub fn calm(seed: u64) -> Self {
         Self {
             seed,
@@ -146,28 +250,28 @@ impl Options {
             gossip_us: GOSSIP_MS_DEFAULT * 1_000,
             segment_bytes: 64 * 1024,
             cache_bytes: 16 * 1024,
-            dots_named: DOT_LOG_ENTRIES_MAX,
+            dot_log_entries: DOT_LOG_ENTRIES_MAX,
             range_keys: SyncConfig::default().range_keys,
             hint_bytes: HINT_BYTES_DEFAULT,
             duration_us: 30_000_000,
             clients: 6,
             ops_per_s: 60,
-            roams: 1,
+            switch_node: 1,
             keys: 30,
-            regrets: 0,
+            delete_after_read: 0,
             skewed: false,
-            moves_on: false,
-            bulks: 8,
-            hasty: 0,
-            ends: 0,
+            sliding_keys: false,
+            batch_percent: 8,
+            batches_at_one: 0,
+            ttl_percent: 0,
             ttl_us: 10_000_000,
-            tries: 1,
+            attempts: 1,
             sessions: false,
             network: NetworkFaults::default(),
             disk: DiskFaults::default(),
             disk_us: 300,
-            core_first: false,
-            birth_crashes: 0,
+            majority_first: false,
+            bootstrap_crashes: 0,
             crash_every_us: 0,
             power_every_us: 0,
             partition_every_us: 0,
@@ -180,22 +284,103 @@ impl Options {
             settings_every_us: 0,
             operator_every_us: 0,
             layout_every_us: 0,
-            birth_trouble_us: 0,
+            bootstrap_faults_us: 0,
             rot_every_us: 0,
             disk_error_every_us: 0,
-            astray_every_us: 0,
+            bad_write_every_us: 0,
             disk_full_every_us: 0,
             slow_disk_every_us: 0,
             client_every_us: 0,
-            forgeries: 0,
-            looks: 0,
+            forged_contexts: 0,
+            scans: 0,
             large: 10,
             newcomers: 0,
             search: false,
             ring_every_us: 0,
             pipelines: 0,
-            log: LogOptions::default(),
+            mode: Mode::Masterless,
+            conditional: 0,
+            transactions: 0,
+            bounds: Bounds::default(),
+            outage: Outage::default(),
+            catch_up_per_s: 0,
+            frugal: false,
+            racers: 0,
+            spanning: 0,
+            commands: 0,
+            single_partition: false,
+            mergers: 0,
+            cachers: 0,
+            chain_writers: 0,
+            converters: 0,
+            consumers: 0,
+            journal_bytes: 0,
+            probers: 0,
+            ring_probers: 0,
+            ring_failure: false,
+            absent_witness: false,
+            sync_bytes_per_s: 0,
+            subscribers: 0,
+            trackers: 0,
+            flooders: 0,
+            flood_commands: 0,
+            flood_interval_us: 0,
+            costs: Costs::default(),
+            page_bytes: 0,
+            content_check_us: 0,
+            disaster: false,
+            corruption: false,
+            lax_durability: false,
+            broken_minority: false,
+            health_checks: false,
+            full_join: false,
+            stop_every_us: 0,
+            sickness_every_us: 0,
+            aim_every_us: 0,
+            is_rehearsal: false,
+            sites: Sites::default(),
+            pin: None,
+            local_clients: IndexSet::default(),
+            random_local_clients: 0,
+            available_clients: IndexSet::default(),
+            random_available_clients: 0,
+            final_split: false,
+            site_cut_every_us: 0,
+            site_change_every_us: 0,
+            reload_every_us: 0,
         }
+    }
+
+    /// Runs `act` with the bounds and the planted bug of these options in force.
+    pub(crate) fn in_force<T>(&self, act: impl FnOnce() -> T) -> T {
+        bounds::with(&self.bounds.changed(), || planted::with(self.planted, act))
+    }
+
+    /// The bounds that are smaller than in a real node, each as `name = value`.
+    pub fn small_bounds(&self) -> Vec<String> {
+        let changed = self.bounds.changed();
+        changed.iter().map(|(bound, value)| format!("{} = {value}", bound.name())).collect()
+    }
+
+    /// Whether any client draws its own requests.
+    pub fn has_random_clients(&self) -> bool {
+        let redis_clients = [
+            self.pipelines,
+            self.transactions,
+            self.racers,
+            self.spanning,
+            self.commands,
+            self.mergers,
+            self.cachers,
+            self.chain_writers,
+            self.consumers,
+            self.probers,
+            self.ring_probers,
+            self.subscribers,
+            self.trackers,
+            self.flooders,
+        ];
+        self.clients > 0 || self.search || redis_clients.iter().any(|&count| count > 0)
     }
 
     /// Maximum think time of a client between two operations.
@@ -209,18 +394,7 @@ impl Options {
     }
 
     /// The same options without random clients or random faults.
-    pub(crate) fn without_draws(mut self) -> Self {
-        let extras = &mut self.log.extras;
-        (extras.stop_every_us, extras.sickness_every_us) = (0, 0);
-        extras.reload_every_us = 0;
-        extras.full_join = false;
-        (extras.aim_every_us, extras.broken_minority) = (0, false);
-        extras.outage.has_fault = false;
-        extras.ring_failure = false;
-        extras.absent_witness = false;
-        (extras.site_cut_every_us, extras.site_change_every_us) = (0, 0);
-        extras.random_available_clients = 0;
-        (extras.random_local_clients, extras.upgrade_every_us) = (0, 0);
+    pub(crate) fn without_draws(self) -> Self {
         Self {
             clients: 0,
             crash_every_us: 0,
@@ -235,11 +409,24 @@ impl Options {
             layout_every_us: 0,
             rot_every_us: 0,
             disk_error_every_us: 0,
-            astray_every_us: 0,
+            bad_write_every_us: 0,
             disk_full_every_us: 0,
             slow_disk_every_us: 0,
             client_every_us: 0,
             ring_every_us: 0,
+            stop_every_us: 0,
+            sickness_every_us: 0,
+            reload_every_us: 0,
+            aim_every_us: 0,
+            site_cut_every_us: 0,
+            site_change_every_us: 0,
+            random_local_clients: 0,
+            random_available_clients: 0,
+            full_join: false,
+            broken_minority: false,
+            ring_failure: false,
+            absent_witness: false,
+            outage: Outage { has_fault: false, ..self.outage },
             ..self
         }
     }
@@ -256,9 +443,9 @@ impl Options {
         options.ops_per_s = rng.random_range(40..=150);
         draw_network(&mut options.network, &mut rng);
         options.disk_us = [200, 1_000, 10_000, 100_000][rng.random_range(0..4)];
-        options.disk.names_reorder = rng.random();
+        options.disk.reorder_directory_ops = rng.random();
         draw_disk(&mut options.disk, &mut rng);
-        options.core_first = true;
+        options.majority_first = true;
         let mut every = |shortest: u64, longest: u64| {
             let drawn = rng.random_range(shortest..=longest);
             if rng.random() { drawn } else { 0 }
@@ -272,40 +459,41 @@ impl Options {
         options.link_every_us = every(1_000_000, 6_000_000);
         options.slow_node_every_us = every(3_000_000, 12_000_000);
         options.settings_every_us = every(8_000_000, 30_000_000);
-        options.birth_trouble_us = every(500_000, 6_000_000);
+        options.bootstrap_faults_us = every(500_000, 6_000_000);
         options.rot_every_us = every(1_000_000, 10_000_000);
         options.disk_error_every_us = every(3_000_000, 12_000_000);
-        options.astray_every_us = every(5_000_000, 30_000_000);
+        options.bad_write_every_us = every(5_000_000, 30_000_000);
         options.disk_full_every_us = every(3_000_000, 12_000_000);
         options.slow_disk_every_us = every(3_000_000, 12_000_000);
-        options.bulks = [4, 8, 30][rng.random_range(0..3)];
+        options.batch_percent = [4, 8, 30][rng.random_range(0..3)];
         // Short segments are rolled, sealed and compacted many times in a run.
         options.segment_bytes = [16, 16, 64][rng.random_range(0..3)] * 1024;
         options.cache_bytes = [0, 16, 16][rng.random_range(0..3)] * 1024;
-        options.birth_crashes = [0, 0, 2, 4][rng.random_range(0..4)];
-        options.ends = [0, 0, 20, 60][rng.random_range(0..4)];
+        options.bootstrap_crashes = [0, 0, 2, 4][rng.random_range(0..4)];
+        options.ttl_percent = [0, 0, 20, 60][rng.random_range(0..4)];
         options.ttl_us = [1_000_000, 5_000_000, 20_000_000][rng.random_range(0..3)];
         options.client_every_us =
             if rng.random() { rng.random_range(500_000..=5_000_000) } else { 0 };
-        options.forgeries = [0, 0, 10, 50][rng.random_range(0..4)];
+        options.forged_contexts = [0, 0, 10, 50][rng.random_range(0..4)];
         options.large = [0, 10, 40, 150][rng.random_range(0..4)];
         // The founding nodes must be enough to fill the replica sets without the newcomer.
         let may_come_later = options.replicas < 4 && rng.random_range(0..4_u8) == 0;
         options.newcomers = usize::from(may_come_later);
-        options.looks = [0, 10, 30, 100][rng.random_range(0..4)];
-        options.tries = [1, 1, 2, 3][rng.random_range(0..4)];
-        options.dots_named = [16, DOT_LOG_ENTRIES_MAX, DOT_LOG_ENTRIES_MAX][rng.random_range(0..3)];
+        options.scans = [0, 10, 30, 100][rng.random_range(0..4)];
+        options.attempts = [1, 1, 2, 3][rng.random_range(0..4)];
+        options.dot_log_entries =
+            [16, DOT_LOG_ENTRIES_MAX, DOT_LOG_ENTRIES_MAX][rng.random_range(0..3)];
         options.sessions = rng.random();
         // For a rarely used key, replicas must converge on the last write without client traffic.
         options.skewed = rng.random();
-        options.roams = [1, 1, 5][rng.random_range(0..3)];
-        options.hasty = [0, 0, 8][rng.random_range(0..3)];
+        options.switch_node = [1, 1, 5][rng.random_range(0..3)];
+        options.batches_at_one = [0, 0, 8][rng.random_range(0..3)];
         // With a slow-growing log, important records stay in the tail for a long time.
         if rng.random_range(0..8_u8) == 0 {
             options.ops_per_s /= 10;
         }
         options.range_keys = [1, 3, 1_000][rng.random_range(0..3)];
-        options.moves_on = rng.random_range(0..4_u8) == 0;
+        options.sliding_keys = rng.random_range(0..4_u8) == 0;
         options.layout_every_us =
             if rng.random() { rng.random_range(1_000_000..=10_000_000) } else { 0 };
         options.operator_every_us = if rng.random_range(0..4_u8) == 0 {
@@ -346,8 +534,8 @@ impl Options {
             cache_bytes: 0,
             disk_us: 100_000,
             disk_full_every_us: 2_000_000,
-            bulks: 30,
-            hasty: 8,
+            batch_percent: 30,
+            batches_at_one: 8,
             large: 150,
             ..self
         }
@@ -364,7 +552,7 @@ impl Options {
             keys: self.keys,
             large: 600,
             rot_every_us: 1_000_000,
-            core_first: true,
+            majority_first: true,
             ..Self::calm(self.seed)
         }
     }
@@ -383,7 +571,7 @@ impl Options {
             partition_every_us: 6_000_000,
             operator_every_us: 4_000_000,
             layout_every_us: 500_000,
-            core_first: true,
+            majority_first: true,
             ..Self::calm(self.seed)
         }
     }
@@ -394,16 +582,16 @@ impl Options {
         Self {
             nodes: self.nodes,
             shards: self.shards,
-            dots_named: 0,
+            dot_log_entries: 0,
             hint_bytes: 0,
             clients: 8,
             keys: 100,
-            moves_on: true,
+            sliding_keys: true,
             sessions: true,
-            roams: 8,
-            regrets: 8,
+            switch_node: 8,
+            delete_after_read: 8,
             partition_every_us: 3_000_000,
-            core_first: true,
+            majority_first: true,
             ..Self::calm(self.seed)
         }
     }

@@ -5,26 +5,10 @@ use peerage_core::api::Mode;
 use peerage_core::hash::Key;
 use peerage_core::limits::REPLICAS_MAX;
 
-use super::extras::Extras;
 use super::options::Options;
-
-/// How a simulated cluster uses the Paxos log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct LogOptions {
-    /// The mode of the cluster. In primary-secondary mode the first node prefers to be the primary,
-    /// and the numbers of partitions and replicas are ignored.
-    pub mode: Mode,
-    /// In masterless mode, the percentage of random operations that are on keys of the log.
-    pub conditional: u8,
-    /// Number of Redis clients that run transactions and a job queue.
-    pub transactions: u8,
-    pub(crate) extras: Extras,
-}
 
 /// A request that needs the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Conditional {
     /// What it does.
     pub verb: Verb,
@@ -38,7 +22,6 @@ pub struct Conditional {
 
 /// What a [`Conditional`] does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verb {
     /// `SET NX`.
     SetIfAbsent,
@@ -91,8 +74,8 @@ impl Options {
     /// masterless mode `is_conditional` puts most operations on keys of the log.
     pub fn swarm_in(seed: u64, mode: Mode, is_conditional: bool) -> Self {
         let mut options = Self::swarm(seed);
-        let conditional = if is_conditional { 70 } else { 0 };
-        options.log = LogOptions { mode, conditional, ..LogOptions::default() };
+        options.mode = mode;
+        options.conditional = if is_conditional { 70 } else { 0 };
         if mode == Mode::PrimarySecondary {
             options.nodes = [3, 5, 3, 4, 3, 5, 3, 2][usize::from(seed.to_le_bytes()[0] % 8)];
             options.newcomers = options.newcomers.min(options.nodes - 1);
@@ -102,7 +85,7 @@ impl Options {
 
     /// With a primary there is one partition, and every member holds it.
     pub(crate) fn fit_to_mode(&mut self) {
-        if self.log.mode == Mode::PrimarySecondary {
+        if self.mode == Mode::PrimarySecondary {
             let replicas = u8::try_from(self.founders()).unwrap_or(u8::MAX).min(REPLICAS_MAX);
             (self.partitions, self.replicas) = (1, replicas);
         }

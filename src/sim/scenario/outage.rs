@@ -14,7 +14,7 @@ use super::{Action, Place, Step};
 const SECOND_US: u64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Outage {
+pub struct Outage {
     /// When it begins, counted like the time of a step.
     pub(crate) at_us: u64,
     /// How long the nodes run on, and how long all of them are then paused.
@@ -27,14 +27,14 @@ pub(crate) struct Outage {
 impl Options {
     /// Gives an outage to a fifth of the seeds that have the real bounds and no plan of their own.
     pub(super) fn draw_outage(&mut self) {
-        let (mut rng, extras) = (stream(self.seed, "outage"), &mut self.log.extras);
-        let has_plan = extras.ring_failure || extras.full_join || extras.flooders > 0;
-        if !rng.random_ratio(1, 5) || extras.bounds != Bounds::default() || has_plan {
+        let mut rng = stream(self.seed, "outage");
+        let has_plan = self.ring_failure || self.full_join || self.flooders > 0;
+        if !rng.random_ratio(1, 5) || self.bounds != Bounds::default() || has_plan {
             return;
         }
         let spans_s = [(70, 0), (130, 0), (700, 0), (5, 900), (70, 7_200), (70, 86_400)];
         let (running_s, paused_s) = spans_s[rng.random_range(0..spans_s.len())];
-        extras.outage = Outage {
+        self.outage = Outage {
             at_us: rng.random_range(self.duration_us / 4..self.duration_us * 3 / 4),
             running_us: running_s * SECOND_US,
             paused_us: paused_s * SECOND_US,
@@ -44,7 +44,7 @@ impl Options {
 
     /// The fault that an outage prolongs. Clients meet it on both sides of the outage.
     pub(crate) fn outage_steps(&self) -> Vec<Step> {
-        let (mut rng, outage) = (stream(self.seed, "outage fault"), self.log.extras.outage);
+        let (mut rng, outage) = (stream(self.seed, "outage fault"), self.outage);
         if !outage.has_fault {
             return Vec::new();
         }

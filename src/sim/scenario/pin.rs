@@ -4,48 +4,24 @@
 //! out which identities will own the key, and gives them to the pinned nodes. The nodes then run
 //! the production placement unchanged.
 
-use bytes::Bytes;
 use peerage_core::api::Mode;
 use peerage_core::hash::Key;
 
 use super::Place;
 use super::options::Options;
 
-const KEY_BYTES_MAX: usize = 64;
-/// The most nodes of a scenario file.
-const NODES_MAX: usize = 16;
-
-/// A key and its replicas in order of preference. They are stored inline, because the released
-/// `LogOptions` is `Copy`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Pin {
-    pub(crate) key: [u8; KEY_BYTES_MAX],
-    key_bytes: usize,
-    pub(crate) replicas: [Option<u8>; NODES_MAX],
+/// A key and its replicas in order of preference.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pin {
+    pub(crate) key: Key,
+    pub(crate) replicas: Vec<Place>,
 }
 
 impl Pin {
-    pub(crate) fn new(name: &str, places: &[Place]) -> Result<Self, String> {
-        let mut key = [0; KEY_BYTES_MAX];
-        key.get_mut(..name.len())
-            .ok_or_else(|| format!("a pinned key has at most {KEY_BYTES_MAX} bytes"))?
-            .copy_from_slice(name.as_bytes());
-        let replicas = std::array::from_fn(|rank| u8::try_from(*places.get(rank)?).ok());
-        Ok(Self { key, key_bytes: name.len(), replicas })
-    }
-
-    pub(crate) fn key(&self) -> Key {
-        Key::plain(Bytes::copy_from_slice(&self.key[..self.key_bytes]))
-    }
-
-    pub(crate) fn replicas(&self) -> Vec<Place> {
-        self.replicas.into_iter().flatten().map(Place::from).collect()
-    }
-
     /// Checks that a cluster with these options can have such a replica set.
     pub(crate) fn check(&self, options: &Options) -> Result<(), String> {
-        let (sites, founders, replicas) = (options.sites(), options.founders(), self.replicas());
-        if options.log.mode == Mode::PrimarySecondary {
+        let (sites, founders, replicas) = (options.sites(), options.founders(), &self.replicas);
+        if options.mode == Mode::PrimarySecondary {
             return Err("with a primary, all keys have the same replicas; remove `pin`".into());
         }
         if let Some(place) = replicas.iter().find(|&&place| place >= founders) {
@@ -69,7 +45,7 @@ impl Pin {
 
 impl Options {
     /// The pinned key, unless the shrinker has made the cluster too small for it.
-    pub(crate) fn pin(&self) -> Option<Pin> {
-        self.log.extras.pin.filter(|pin| pin.check(self).is_ok())
+    pub(crate) fn pin(&self) -> Option<&Pin> {
+        self.pin.as_ref().filter(|pin| pin.check(self).is_ok())
     }
 }

@@ -15,14 +15,14 @@
 //! other replication factors, and are removed, alive or after their loss. In a quarter of these
 //! seeds nothing else goes wrong, so that the oracles of availability apply throughout.
 
-use peerage_core::api::{Capability, Mode};
+use peerage_core::api::Mode;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::bounds::Bounds;
 use super::hardware::{Costs, SLOW_DISK_US};
 use super::options::Options;
-use super::{OptionsLevelExt, Place, Scenario};
+use super::{Place, Scenario};
 
 /// Tells this random stream from the others of a seed.
 const STREAM: u64 = 0x6665_6174_7572_6573;
@@ -72,11 +72,10 @@ const SITE_SIZES: [&[usize]; 10] = [
     &[3, 3, 3],
 ];
 
-#[easy_ext::ext(ScenarioExt)]
-pub impl Scenario {
+impl Scenario {
     /// The random scenario of a seed, in this mode or else in one that it draws. `is_conditional`
     /// puts most operations of a masterless run on keys of the log.
-    fn random_in(seed: u64, mode: Option<Mode>, is_conditional: bool) -> Self {
+    pub fn random_in(seed: u64, mode: Option<Mode>, is_conditional: bool) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ STREAM);
         let drawn = if rng.random_ratio(1, 6) { Mode::PrimarySecondary } else { Mode::Masterless };
         let mode = mode.unwrap_or(drawn);
@@ -94,38 +93,36 @@ pub impl Scenario {
             options.draw_sites();
         }
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CACHE_STREAM).random_ratio(1, 6) {
-            options.log.extras.cachers = 3;
+            options.cachers = 3;
         }
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ TRACKING_STREAM).random_ratio(1, 5) {
-            options.log.extras.trackers = 2;
+            options.trackers = 2;
         }
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CHAIN_STREAM).random_ratio(1, 5) {
-            options.log.extras.chain_writers = 3;
+            options.chain_writers = 3;
         }
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CONVERSION_STREAM).random_ratio(1, 6) {
-            options.log.extras.converters = 2;
+            options.converters = 2;
         }
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ FEED_STREAM);
         if rng.random_ratio(1, 5) {
-            options.log.extras.consumers = 3;
-            options.log.extras.journal_bytes = [0, 2_000, 16_000][rng.random_range(0..3)];
+            options.consumers = 3;
+            options.journal_bytes = [0, 2_000, 16_000][rng.random_range(0..3)];
         }
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CONTENT_STREAM).random_ratio(1, 3) {
-            options.log.extras.content_check_us = 700_000;
+            options.content_check_us = 700_000;
         }
-        options.log.extras.health_checks =
-            Xoshiro256PlusPlus::seed_from_u64(seed ^ HEALTH_STREAM).random();
-        options.log.extras.disaster =
+        options.health_checks = Xoshiro256PlusPlus::seed_from_u64(seed ^ HEALTH_STREAM).random();
+        options.disaster =
             Xoshiro256PlusPlus::seed_from_u64(seed ^ DISASTER_STREAM).random_ratio(1, 8);
         super::ring_failure::draw_options(&mut options);
-        options.draw_level();
         options.draw_growth();
         options.draw_overload();
         options.draw_spanning();
         options.draw_commands();
         options.draw_reloads();
         options.draw_available();
-        options.log.extras.bounds = Bounds::draw(seed);
+        options.bounds = Bounds::draw(seed);
         options.draw_aims();
         options.draw_data_loss();
         super::absent_witness::draw_options(&mut options);
@@ -138,29 +135,37 @@ impl Options {
     /// The only faults are long spells in which one node is sick, so that the availability oracle
     /// has much to demand.
     fn with_one_sick_node(self) -> Self {
-        let Self { nodes, shards, mut log, .. } = self;
-        (log.extras.probers, log.extras.sickness_every_us) = (2, 7_000_000);
-        let segment_bytes = 16 * 1024;
-        Self { nodes, shards, log, segment_bytes, ops_per_s: 30, ..Self::calm(self.seed) }
+        let Self { nodes, shards, mode, conditional, .. } = self;
+        Self {
+            nodes,
+            shards,
+            mode,
+            conditional,
+            probers: 2,
+            sickness_every_us: 7_000_000,
+            segment_bytes: 16 * 1024,
+            ops_per_s: 30,
+            ..Self::calm(self.seed)
+        }
     }
 
     /// In a third of the masterless seeds, half of the random clients mostly use `available`.
     fn draw_available(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ AVAILABLE_STREAM);
-        if rng.random_ratio(1, 3) && self.log.mode == Mode::Masterless {
+        if rng.random_ratio(1, 3) && self.mode == Mode::Masterless {
             let half = u8::try_from(self.clients.div_ceil(2)).unwrap_or(u8::MAX);
-            (self.log.extras.random_available_clients, self.log.extras.final_split) = (half, true);
+            (self.random_available_clients, self.final_split) = (half, true);
         }
     }
 
     /// One seed in eight keeps a steady pace, and so sends many requests to a cluster that is down.
     fn draw_pace(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ PACE_STREAM);
-        self.log.extras.frugal = rng.random_ratio(7, 8);
-        if self.log.extras.frugal && self.ops_per_s > SLOW_OPS_PER_S {
-            self.log.extras.catch_up_per_s = rng.random_range(50..=100);
+        self.frugal = rng.random_ratio(7, 8);
+        if self.frugal && self.ops_per_s > SLOW_OPS_PER_S {
+            self.catch_up_per_s = rng.random_range(50..=100);
             // These cost many times what other operations do, and need not grow with them.
-            (self.looks, self.large) = (self.looks / 2, self.large / 2);
+            (self.scans, self.large) = (self.scans / 2, self.large / 2);
         }
     }
 
@@ -169,38 +174,30 @@ impl Options {
     fn draw_overload(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ OVERLOAD_STREAM);
         // The flooders' keys would change how long those ring changes take.
-        if !rng.random_ratio(1, 8) || self.log.extras.ring_failure || self.log.extras.full_join {
+        if !rng.random_ratio(1, 8) || self.ring_failure || self.full_join {
             return;
         }
         let is_alone = rng.random();
         if is_alone {
             self.drop_faults();
             (self.newcomers, self.shards, self.duration_us) = (0, 1, 18_000_000);
-            (self.ops_per_s, self.log.extras.catch_up_per_s) = (self.ops_per_s.min(30), 0);
-            // This restores the upgrade, and drops a prober that the level would refuse.
-            self.draw_level();
+            (self.ops_per_s, self.catch_up_per_s) = (self.ops_per_s.min(30), 0);
         }
         // With tiny ranges or segments, the flooders' keys would take most of the run.
         let calm = Self::calm(self.seed);
         (self.range_keys, self.segment_bytes) = (calm.range_keys, calm.segment_bytes);
-        let extras = &mut self.log.extras;
         let input_us = rng.random_range(150..=350);
-        extras.costs = Costs { input_us, message_us: input_us, kib_us: input_us / 8 };
-        extras.flooders = rng.random_range(2..=8);
-        extras.flood_commands = if is_alone { 800 } else { 300 } / usize::from(extras.flooders);
-        extras.flood_interval_us = 7_000_000;
+        self.costs = Costs { input_us, message_us: input_us, kib_us: input_us / 8 };
+        self.flooders = rng.random_range(2..=8);
+        self.flood_commands = if is_alone { 800 } else { 300 } / usize::from(self.flooders);
+        self.flood_interval_us = 7_000_000;
     }
 
-    /// A quarter of the masterless seeds that are at level 5 during their faults have transactions
-    /// across partitions.
+    /// A quarter of the masterless seeds have transactions across partitions.
     fn draw_spanning(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ SPANNING_STREAM);
-        let upgrades = self.log.extras.upgrade_every_us > 0;
-        let needed =
-            if upgrades { Capability::Consensus } else { Capability::SpanningTransactions };
-        let has_level = self.begins_with(needed);
-        if rng.random_ratio(1, 4) && has_level && self.log.mode == Mode::Masterless {
-            self.log.extras.spanning = 3;
+        if rng.random_ratio(1, 4) && self.mode == Mode::Masterless {
+            self.spanning = 3;
         }
     }
 
@@ -208,19 +205,17 @@ impl Options {
     /// keys can meet evictions or conversions.
     fn draw_commands(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ COMMANDS_STREAM);
-        let is_mixed = self.log.extras.cachers > 0 || self.log.extras.converters > 0;
-        if rng.random_ratio(1 + u32::from(is_mixed), 5)
-            && self.begins_with(Capability::SpanningTransactions)
-        {
-            self.log.extras.commands = 3;
+        let is_mixed = self.cachers > 0 || self.converters > 0;
+        if rng.random_ratio(1 + u32::from(is_mixed), 5) {
+            self.commands = 3;
         }
     }
 
     /// A fifth of the seeds reload settings, unless they depend on a slow repair rate.
     fn draw_reloads(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ RELOAD_STREAM);
-        if rng.random_ratio(1, 5) && self.log.extras.sync_bytes_per_s == 0 {
-            self.log.extras.reload_every_us = rng.random_range(1_000_000..=5_000_000);
+        if rng.random_ratio(1, 5) && self.sync_bytes_per_s == 0 {
+            self.reload_every_us = rng.random_range(1_000_000..=5_000_000);
         }
     }
 
@@ -229,50 +224,43 @@ impl Options {
         let (calm, clients) = (Self::calm(self.seed), self.clients);
         let mut options = Self { clients, ..self.clone().without_draws() };
         (options.network, options.disk, options.disk_us) = (calm.network, calm.disk, calm.disk_us);
-        options.log.extras.probers = 1;
+        options.probers = 1;
         *self = options;
     }
 
     fn draw_features(&mut self, rng: &mut Xoshiro256PlusPlus) {
         let mut sometimes = |one_in, count: u8| if rng.random_ratio(1, one_in) { count } else { 0 };
         self.pipelines = sometimes(6, 2);
-        self.log.transactions = sometimes(8, 2);
+        self.transactions = sometimes(8, 2);
         self.search = sometimes(8, 1) > 0;
         // Nothing is promised about time while every link or every disk is bad.
         let has_deadlines = self.network.is_reliable() && self.disk_us < SLOW_DISK_US;
-        let extras = &mut self.log.extras;
-        extras.racers = sometimes(4, 3);
-        extras.subscribers = sometimes(8, 2);
-        extras.probers = (sometimes(2, 1) * u8::from(has_deadlines)).max(extras.probers);
+        self.racers = sometimes(4, 3);
+        self.subscribers = sometimes(8, 2);
+        self.probers = (sometimes(2, 1) * u8::from(has_deadlines)).max(self.probers);
         if rng.random_ratio(1, 3) {
-            extras.stop_every_us = rng.random_range(3_000_000..=15_000_000);
+            self.stop_every_us = rng.random_range(3_000_000..=15_000_000);
         }
         // Clocks that differ by seconds pass for correct, and must not reorder writes.
-        if extras.racers > 0 && rng.random() {
+        if self.racers > 0 && rng.random() {
             self.clock_jump_ms = 5_000;
         }
-        extras.single_partition = rng.random();
+        self.single_partition = rng.random();
         // With the smallest size, every collection has pages.
-        extras.page_bytes = [0, 1, 1, 24, 96][rng.random_range(0..5)];
-        if rng.random_ratio(1, 4) && self.log.mode == Mode::Masterless {
-            extras.mergers = 3;
+        self.page_bytes = [0, 1, 1, 24, 96][rng.random_range(0..5)];
+        if rng.random_ratio(1, 4) && self.mode == Mode::Masterless {
+            self.mergers = 3;
         }
-        let workloads = [
-            self.pipelines,
-            self.log.transactions,
-            self.search.into(),
-            extras.racers,
-            extras.mergers,
-        ];
+        let workloads =
+            [self.pipelines, self.transactions, self.search.into(), self.racers, self.mergers];
         let shares = 1 + workloads.iter().filter(|&&clients| clients > 0).count() as u64;
         self.ops_per_s = self.ops_per_s.div_ceil(shares);
     }
 }
 
-#[easy_ext::ext(OptionsDrawExt)]
-pub impl Options {
+impl Options {
     /// Spreads a masterless cluster over two or three sites, unless it has sites already.
-    fn draw_sites(&mut self) {
+    pub fn draw_sites(&mut self) {
         if !self.sites().is_empty() {
             return;
         }
@@ -287,7 +275,7 @@ pub impl Options {
         for (name, size) in ["eu", "us", "ap"].into_iter().zip(sizes) {
             let places: Vec<Place> = (self.nodes..self.nodes + size).collect();
             let latency_us = [1_000, 10_000, 40_000, 120_000][rng.random_range(0..4)];
-            self.log.extras.sites.push(name, &places, latency_us);
+            self.sites.push(name, &places, latency_us);
             self.nodes += size;
         }
         // Either the last site is added under load, or it may gain a node.
@@ -295,16 +283,14 @@ pub impl Options {
         self.newcomers = if rng.random_ratio(1, 4) { last } else { self.newcomers.min(last - 1) };
         (self.replicas, self.shards) = (self.replicas.min(3), self.shards.min(2));
         self.ops_per_s = (self.ops_per_s * 3).div_ceil(self.nodes as u64);
-        let extras = &mut self.log.extras;
-        extras.catch_up_per_s = extras.catch_up_per_s * 3 / self.nodes as u64;
-        extras.random_local_clients = u8::try_from(self.clients * 3 / 4).unwrap_or(u8::MAX);
+        self.catch_up_per_s = self.catch_up_per_s * 3 / self.nodes as u64;
+        self.random_local_clients = u8::try_from(self.clients * 3 / 4).unwrap_or(u8::MAX);
         if !has_other_faults || rng.random() {
-            extras.site_cut_every_us = rng.random_range(4_000_000..=12_000_000);
+            self.site_cut_every_us = rng.random_range(4_000_000..=12_000_000);
         }
         if rng.random() {
-            extras.site_change_every_us = rng.random_range(4_000_000..=10_000_000);
+            self.site_change_every_us = rng.random_range(4_000_000..=10_000_000);
         }
-        self.raise_level_to_fit();
     }
 }
 
@@ -315,8 +301,8 @@ mod tests {
     #[test]
     fn transactions_across_partitions_meet_every_family_of_faults() {
         let seeds = (1..1_000).map(|seed| Scenario::random(seed).options);
-        let seeds: Vec<Options> = seeds.filter(|it| it.log.extras.spanning > 0).collect();
-        let intervals: [fn(&Options) -> u64; 14] = [
+        let seeds: Vec<Options> = seeds.filter(|it| it.spanning > 0).collect();
+        let intervals: [fn(&Options) -> u64; 13] = [
             |it| it.crash_every_us,
             |it| it.power_every_us,
             |it| it.partition_every_us,
@@ -327,10 +313,9 @@ mod tests {
             |it| it.ring_every_us,
             |it| it.rot_every_us,
             |it| it.disk_full_every_us,
-            |it| it.log.extras.sickness_every_us,
-            |it| it.log.extras.site_cut_every_us,
-            |it| it.log.extras.site_change_every_us,
-            |it| it.log.extras.upgrade_every_us,
+            |it| it.sickness_every_us,
+            |it| it.site_cut_every_us,
+            |it| it.site_change_every_us,
         ];
         for (index, interval_us) in intervals.iter().enumerate() {
             assert!(seeds.iter().filter(|it| interval_us(it) > 0).count() >= 5, "{index}");
@@ -340,35 +325,35 @@ mod tests {
     #[test]
     fn a_few_hundred_seeds_draw_every_feature_in_both_modes() {
         let features: [fn(&Options) -> bool; 16] = [
-            |it| it.log.extras.commands > 0,
-            |it| it.log.extras.disaster,
+            |it| it.commands > 0,
+            |it| it.disaster,
             |it| it.pipelines > 0,
             |it| it.search,
-            |it| it.log.extras.flooders > 0,
-            |it| it.log.transactions > 0,
-            |it| it.log.extras.racers > 0,
-            |it| it.log.extras.racers > 0 && it.log.extras.single_partition,
-            |it| it.log.transactions > 0 && it.log.extras.page_bytes > 0,
-            |it| it.log.extras.subscribers > 0,
-            |it| it.log.extras.probers > 0,
-            |it| it.log.extras.cachers > 0,
-            |it| it.log.extras.converters > 0 && it.crash_every_us > 0,
-            |it| it.log.extras.consumers > 0,
-            |it| it.log.extras.stop_every_us > 0,
-            |it| it.log.extras.sickness_every_us > 0,
+            |it| it.flooders > 0,
+            |it| it.transactions > 0,
+            |it| it.racers > 0,
+            |it| it.racers > 0 && it.single_partition,
+            |it| it.transactions > 0 && it.page_bytes > 0,
+            |it| it.subscribers > 0,
+            |it| it.probers > 0,
+            |it| it.cachers > 0,
+            |it| it.converters > 0 && it.crash_every_us > 0,
+            |it| it.consumers > 0,
+            |it| it.stop_every_us > 0,
+            |it| it.sickness_every_us > 0,
         ];
         let seeds: Vec<Options> = (1..300).map(|seed| Scenario::random(seed).options).collect();
-        assert!(seeds.iter().any(|it| it.log.conditional > 0));
-        assert!(seeds.iter().any(|it| it.log.extras.mergers > 0));
-        assert!(seeds.iter().filter(|it| it.log.extras.reload_every_us > 0).count() >= 20);
-        assert!(seeds.iter().filter(|it| it.log.extras.full_join).count() >= 10);
+        assert!(seeds.iter().any(|it| it.conditional > 0));
+        assert!(seeds.iter().any(|it| it.mergers > 0));
+        assert!(seeds.iter().filter(|it| it.reload_every_us > 0).count() >= 20);
+        assert!(seeds.iter().filter(|it| it.full_join).count() >= 10);
         let with_sites: Vec<&Options> = seeds.iter().filter(|it| !it.sites().is_empty()).collect();
         assert!((40..80).contains(&with_sites.len()), "{}", with_sites.len());
         assert!(with_sites.iter().any(|it| it.sites().len() == 3));
-        assert!(with_sites.iter().any(|it| it.log.extras.site_change_every_us > 0));
+        assert!(with_sites.iter().any(|it| it.site_change_every_us > 0));
         for mode in [Mode::Masterless, Mode::PrimarySecondary] {
             for (index, has) in features.iter().enumerate() {
-                assert!(seeds.iter().any(|it| it.log.mode == mode && has(it)), "{mode:?} {index}");
+                assert!(seeds.iter().any(|it| it.mode == mode && has(it)), "{mode:?} {index}");
             }
         }
     }

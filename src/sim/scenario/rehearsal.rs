@@ -1,29 +1,10 @@
-//! The whole content of a scenario file.
-//!
-//! The released [`Scenario`] cannot hold commands, buckets or zones, so a [`Rehearsal`] wraps it.
+//! The parts of a scenario that only a file gives: its lines and warnings, and the buckets, zones
+//! and traffic of a rehearsal, which is a run with a user's Redis commands.
 
 use std::fmt;
-use std::sync::Arc;
 
 use super::file::ParseError;
-use super::redis::workload::Workload;
 use super::{Action, Place, Scenario, Step};
-
-/// Everything that a scenario file can say.
-#[derive(Clone, Debug)]
-pub struct Rehearsal {
-    pub scenario: Scenario,
-    pub traffic: Traffic,
-    pub(crate) cluster: Cluster,
-    /// The Redis commands, with those that stand for the typed requests of `scenario`.
-    pub(crate) workload: Arc<Workload>,
-    /// What in the file cannot be combined with Redis commands.
-    pub(crate) obstacles: Vec<ParseError>,
-    pub(crate) lines: Lines,
-    /// Those that the text of the file gives cause for.
-    pub(crate) warnings: Vec<Warning>,
-    uses_redis: bool,
-}
 
 /// The line in the file of each step and expectation of a scenario; empty if it has no file.
 #[derive(Clone, Debug, Default)]
@@ -43,7 +24,7 @@ pub struct Traffic {
 }
 
 /// What a file says about its cluster beyond [`crate::Options`].
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Cluster {
     pub(crate) zones: Vec<(String, Vec<Place>)>,
     /// A line, a site and its replication factor.
@@ -66,23 +47,8 @@ impl Lines {
     }
 }
 
-impl From<Scenario> for Rehearsal {
-    fn from(scenario: Scenario) -> Self {
-        Self {
-            scenario,
-            traffic: Traffic::default(),
-            cluster: Cluster::default(),
-            workload: Arc::default(),
-            obstacles: Vec::new(),
-            lines: Lines::default(),
-            warnings: Vec::new(),
-            uses_redis: false,
-        }
-    }
-}
-
-impl Rehearsal {
-    /// Whether its clients send Redis commands, so that `scenario` alone does not describe it.
+impl Scenario {
+    /// Whether its clients send Redis commands.
     pub fn uses_redis(&self) -> bool {
         self.uses_redis
     }
@@ -95,10 +61,10 @@ impl Rehearsal {
         }
         self.uses_redis = true;
         let is_fault = |step: &Step| matches!(step.action, Action::Fault(_));
-        let mut steps = self.scenario.steps.iter();
+        let mut steps = self.steps.iter();
         self.lines.steps.retain(|_| steps.next().is_some_and(is_fault));
-        self.scenario.steps.retain(is_fault);
-        let options = &mut self.scenario.options;
+        self.steps.retain(is_fault);
+        let options = &mut self.options;
         let is_open = |name| self.cluster.given.iter().all(|given| given != name);
         if is_open("partitions") {
             options.partitions = peerage_core::config::Config::default().partitions;

@@ -22,21 +22,47 @@ pub(crate) fn draw_options(options: &mut Options) {
     if !rng.random_ratio(1, 10) || !options.sites().is_empty() {
         return;
     }
-    let Options { seed, shards, pipelines, search, mut log, .. } = options.clone().without_draws();
-    let extras = &mut log.extras;
-    (extras.ring_failure, extras.ring_probers, extras.sync_bytes_per_s) = (true, 3, 32 * 1024);
-    // The large collections of a disaster would take too long at that rate.
-    (extras.disaster, extras.catch_up_per_s) = (false, 0);
     let (nodes, newcomers, replicas) =
         [(4, 1, 3), (4, 1, 3), (5, 2, 3), (4, 0, 3), (4, 0, 3), (5, 0, 3), (5, 0, 5)]
             [rng.random_range(0..7)];
-    let calm = Options { range_keys: 3, ops_per_s: 20, ..Options::calm(seed) };
-    *options = Options { nodes, shards, replicas, newcomers, pipelines, log, search, ..calm };
+    // It has no disaster, whose large collections would take too long at this rate of transfers.
+    *options = Options {
+        nodes,
+        newcomers,
+        replicas,
+        ring_failure: true,
+        ring_probers: 3,
+        sync_bytes_per_s: 32 * 1024,
+        range_keys: 3,
+        ops_per_s: 20,
+        shards: options.shards,
+        mode: options.mode,
+        conditional: options.conditional,
+        page_bytes: options.page_bytes,
+        journal_bytes: options.journal_bytes,
+        content_check_us: options.content_check_us,
+        frugal: options.frugal,
+        search: options.search,
+        pipelines: options.pipelines,
+        transactions: options.transactions,
+        racers: options.racers,
+        single_partition: options.single_partition,
+        mergers: options.mergers,
+        cachers: options.cachers,
+        chain_writers: options.chain_writers,
+        converters: options.converters,
+        consumers: options.consumers,
+        probers: options.probers,
+        subscribers: options.subscribers,
+        trackers: options.trackers,
+        health_checks: options.health_checks,
+        ..Options::calm(options.seed)
+    };
 }
 
 /// The ring change and the failure, if the run has them.
 pub(crate) fn draw_steps(options: &Options) -> Vec<Step> {
-    if !options.log.extras.ring_failure {
+    if !options.ring_failure {
         return Vec::new();
     }
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(options.seed ^ STEPS_STREAM);
@@ -53,7 +79,7 @@ pub(crate) fn draw_steps(options: &Options) -> Vec<Step> {
             (victim, failure_us) = (place, failure_us + REPLACEMENT_US);
             vec![ring(place, RingStep::Replace)]
         }
-        1 if options.log.mode == Mode::Masterless => {
+        1 if options.mode == Mode::Masterless => {
             vec![ring(place, RingStep::SetReplicas(if options.replicas == 3 { 5 } else { 3 }))]
         }
         _ => vec![ring(place, RingStep::Remove)],
@@ -82,7 +108,7 @@ mod tests {
     fn default_seeds_fail_a_node_during_every_kind_of_change() {
         let seeds: Vec<_> = (1..3_000).map(|seed| Scenario::random(seed).options).collect();
         let draws = |mode, word: &str| {
-            let mut steps = seeds.iter().filter(|it| it.log.mode == mode).flat_map(draw_steps);
+            let mut steps = seeds.iter().filter(|it| it.mode == mode).flat_map(draw_steps);
             steps.any(|step| matches!(step.action, Action::Fault(fault) if fault.word() == word))
         };
         for word in ["join", "remove", "replace", "cancel", "crash", "pause"] {

@@ -1,7 +1,7 @@
 //! The sites of a simulated cluster, and the random clients that use weaker levels.
 
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{Layout, RoleExt};
+use peerage_core::cluster::Layout;
 
 use super::Place;
 use super::options::Options;
@@ -12,9 +12,9 @@ pub(crate) const SITES_MAX: usize = 4;
 pub(crate) const NAME_BYTES_MAX: usize = 16;
 
 /// The sites of a run, indexed in the order of their definition. Without any, every node counts as
-/// being in site 0. They are stored inline, because the released `LogOptions` is `Copy`.
+/// being in site 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sites {
+pub struct Sites {
     all: [Site; SITES_MAX],
     count: usize,
 }
@@ -30,7 +30,7 @@ struct Site {
 
 /// A set of nodes or clients. It ignores indexes from 128 on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct IndexSet(u128);
+pub struct IndexSet(u128);
 
 impl Sites {
     /// Adds a site.
@@ -124,23 +124,22 @@ impl FromIterator<usize> for IndexSet {
 
 impl Options {
     pub(crate) fn sites(&self) -> &Sites {
-        &self.log.extras.sites
+        &self.sites
     }
 
     /// Adds the random local and available clients, which follow the `scripted` ones, to the sets.
     pub(crate) fn list_local_clients(&mut self, scripted: usize) {
-        let extras = &mut self.log.extras;
-        for client in 0..self.clients.min(extras.random_local_clients.into()) {
-            extras.local_clients.insert(scripted + client);
+        for client in 0..self.clients.min(self.random_local_clients.into()) {
+            self.local_clients.insert(scripted + client);
         }
-        for client in (0..self.clients).rev().take(extras.random_available_clients.into()) {
-            extras.available_clients.insert(scripted + client);
+        for client in (0..self.clients).rev().take(self.random_available_clients.into()) {
+            self.available_clients.insert(scripted + client);
         }
     }
 
     /// What Redis clients send for `sloppy`: `available`, in a run that checks that level.
     pub(crate) fn sloppy_level(&self) -> &'static str {
-        if self.log.extras.final_split { "available" } else { "sloppy" }
+        if self.final_split { "available" } else { "sloppy" }
     }
 }
 

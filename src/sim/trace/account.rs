@@ -40,7 +40,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("N", "pipelines"),
     ("O", "what replies promise"),
     ("OL", "overload"),
-    ("P", "layouts and upgrades"),
+    ("P", "layouts"),
     ("Q", "quorum reads"),
     ("R", "ring changes and rebuilds"),
     ("S", "sessions"),

@@ -134,10 +134,10 @@ impl FinalValue {
 }
 
 impl Journal {
-    pub(crate) fn of_typed_clients(scenario: &Scenario, lines: &Lines) -> Self {
+    pub(crate) fn of_typed_clients(scenario: &Scenario) -> Self {
         let client = |name: &String| TypedClient { name: name.clone(), ..TypedClient::default() };
         let mut typed: Vec<_> = scenario.clients.iter().map(client).collect();
-        for (step, &line) in scenario.steps.iter().zip(&lines.steps) {
+        for (step, &line) in scenario.steps.iter().zip(&scenario.lines.steps) {
             if let Action::Ask(operation) = &step.action {
                 typed[operation.client].lines.push_back(line);
             }

@@ -25,7 +25,6 @@ use peerage_core::hash::Key;
 use peerage_core::ordering::OrderBy;
 
 use crate::scenario::Place;
-use account::Account;
 use journal::Journal;
 use payload::{Details, Facts};
 
@@ -75,8 +74,6 @@ pub struct Trace {
     kept: Option<Vec<TraceEvent>>,
     /// The cause of the next event.
     cause: Option<EventId>,
-    /// It is kept here because [`crate::Outcome`] cannot gain fields.
-    pub(crate) account: Account,
     pub(crate) journal: Journal,
     /// If set, the only times whose events are kept, the earliest last.
     windows: Option<Vec<Range<u64>>>,
@@ -94,7 +91,6 @@ impl Trace {
             marks: Vec::new(),
             kept,
             cause: None,
-            account: Account::default(),
             journal: Journal::default(),
             windows: None,
             has_skipped: false,

@@ -9,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use peerage_core::api::Op;
 use peerage_core::causality::{Dot, Object};
 use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::Record;
 use peerage_core::shard::message::{CallId, HoldWork, Message, ReadAnswer, Route};
-use peerage_core::shard::{EnvelopeExt, Record};
 use peerage_core::wire::peer::{self, Frame};
 use serde_json::Value;
 
@@ -199,7 +199,7 @@ pub(crate) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) -> Details
     let messages: Vec<Message> = if let Ok(Some(bundle)) = peer::take_bundle(&mut frame) {
         bundle.collect()
     } else if let Ok(Some(Frame::Shard(message))) = peer::decode(&mut frame) {
-        vec![message.into()]
+        vec![message]
     } else {
         Vec::new()
     };

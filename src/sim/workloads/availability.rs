@@ -19,7 +19,6 @@
 use std::ops::Range;
 
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::LayoutRingExt as _;
 use peerage_core::hash::{Key, PartitionId};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
@@ -295,7 +294,7 @@ fn draw_others(io: &Io<'_>, random: &mut impl rand::Rng) -> Vec<String> {
         2 => format!("SET {a} {value}"),
         3 => format!("GET {a}"),
         4 => String::from(if random.random() { "SCAN 0" } else { "DBSIZE" }),
-        5 | 6 if io.env.options.log.extras.mergers > 0 && !io.env.has_primary() => {
+        5 | 6 if io.env.options.mergers > 0 && !io.env.has_primary() => {
             database = format!("KV.BUCKET {}", super::convergent::BUCKET);
             format!("INCR {a}")
         }

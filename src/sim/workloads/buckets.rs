@@ -11,7 +11,7 @@ pub(crate) fn create_buckets(world: &mut World) {
         let scenario::Action::Ask(ask) = &step.action else { return false };
         world.truth.ordered.is_ordered_request(&ask.request)
     });
-    if world.env.has_primary() || !is_named && world.env.options.log.conditional == 0 {
+    if world.env.has_primary() || !is_named && world.env.options.conditional == 0 {
         return;
     }
     let founders = world.env.options.founders();

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use peerage_core::causality::{ActorExt, Dot};
+use peerage_core::causality::Dot;
 use peerage_core::hash::{BucketId, Key};
 use peerage_core::shard::Record;
 use rand::RngExt as _;

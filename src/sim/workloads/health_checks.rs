@@ -14,13 +14,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use peerage_core::api::{Capability, Subcode};
+use peerage_core::api::Subcode;
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::ExtensionExt;
 use peerage_core::hash::PartitionId;
 use peerage_core::limits::DISK_STALLED_MS;
 use peerage_core::time::{Mono, Now};
-use peerage_core::wire::{Condition, Conditions, GaugesExt, Readiness};
+use peerage_core::wire::{Condition, Conditions, Readiness};
 use rand::RngExt as _;
 
 use super::conversions::{BUCKET, is_converting};
@@ -135,8 +134,7 @@ impl Probe {
         if host.has_bucket(BUCKET) {
             lines.extend([format!("KV.BUCKET {BUCKET}"), format!("GET {key}")]);
         }
-        if host.layout().is_some_and(|layout| Capability::Consensus.exists_at(layout.feature_level))
-        {
+        if host.layout().is_some() {
             let set = format!("SET {key}s {}", io.env.now_us);
             lines.extend([String::from("SELECT 1"), set, format!("INCR {key}i")]);
         }

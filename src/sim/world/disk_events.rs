@@ -135,7 +135,7 @@ impl Disks<'_> {
         self.hosts[place].disk.misdirect(instead);
         self.truth.ledger.note_corruption(place, file, &damaged);
         self.truth.ledger.note_false_ack(place, &events);
-        let fault = Fault::Disk(place, DiskFault::Astray(astray)).word();
+        let fault = Fault::Disk(place, DiskFault::BadWrite(astray)).word();
         self.truth.history.note_lost(fault, place, events);
         self.truth.damages.note_corruption(fault, place, self.env.now_us);
         self.env.tally.writes_astray += 1;

@@ -22,7 +22,7 @@ use crate::clients::io::{Connection, Io};
 use crate::machines::process::{Effect, Shards};
 use crate::machines::{Env, Family, Hosts, Process, SimEvent};
 use crate::oracle::catch_up::{self, CatchUp};
-use crate::oracle::cluster::{levels, ring_watch};
+use crate::oracle::cluster::ring_watch;
 use crate::oracle::lock_lifetime::LockLifetimes;
 use crate::oracle::repairs::on_repair;
 use crate::oracle::write_observer::WriteObserver;
@@ -44,7 +44,7 @@ pub(crate) const POLL_US: u64 = 100_000;
 
 /// A simulated cluster with its clients.
 #[derive(Debug)]
-pub struct World {
+pub(crate) struct World {
     pub(crate) scenario: Scenario,
     pub(crate) env: Env,
     pub(crate) hosts: Hosts,
@@ -110,7 +110,7 @@ impl World {
     }
 
     /// Processes all events that are due by `until_us`.
-    pub fn run_until(&mut self, until_us: u64) {
+    pub(crate) fn run_until(&mut self, until_us: u64) {
         while !self.is_decided() {
             let Some(event) = self.env.next_event(until_us) else { break };
             if let Some(later_us) = self.postponed(&event) {
@@ -316,8 +316,6 @@ impl World {
         }
         self.effects = effects;
         ring_watch::observe(&mut self.truth, &self.hosts, place);
-        let is_removed = |place| self.operator.is_removed(place);
-        levels::observe(&mut self.truth, &mut self.hosts, place, self.env.now_us, is_removed);
         self.hosts.plan_wake(&mut self.env, place);
     }
 
@@ -338,7 +336,6 @@ impl World {
                 self.env.schedule(delay, SimEvent::Read { place, pid, shard, id: read.id, op });
             }
             Effect::Send(to, bytes) => {
-                levels::check_frame(&mut self.truth, place, &bytes);
                 self.links.send(&mut self.env, &self.hosts, place, to, bytes);
             }
             Effect::States(statement) => {

@@ -31,7 +31,7 @@ pub(crate) struct Settings {
     pub(crate) search: String,
     pub(crate) language: String,
     pub(crate) embedder: String,
-    /// Older backups and nodes do not have it.
+    /// Older backups do not have it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) single_partition: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -162,7 +162,6 @@ impl Settings {
         let policy =
             numbers.iter().fold(policy, |call, (name, it)| call.number(name, it.unwrap_or(0)));
         let mut policy = policy.json("linearizable", &self.linearizable.to_string());
-        // A cluster at feature level 1 refuses any mention of an index.
         if self.has_index() || now.is_some_and(Self::has_index) {
             policy = policy.text("search", &self.search).text("language", &self.language);
             policy = policy.text("embedder", &self.embedder);

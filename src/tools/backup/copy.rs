@@ -281,11 +281,7 @@ impl<W: Write> Copier<'_, W> {
 
     fn scan(&mut self, bucket: &str, cursor: u64) -> Result<FullPage, Failure> {
         let scan = pages::with_siblings(Call::scan(cursor, PAGE_KEYS_MAX as u64));
-        let page = FullPage::of(&retry::call(
-            self.client,
-            &self.level.apply(scan).text("bucket", bucket),
-        )?)?;
-        if page.is_full { Ok(page) } else { Err(status::too_old()) }
+        FullPage::of(&retry::call(self.client, &self.level.apply(scan).text("bucket", bucket))?)
     }
 
     fn placement<'b>(&self, bucket: &'b Bucket) -> Placement<'b> {

@@ -40,9 +40,9 @@ pub(crate) enum Kind {
     Keys = 3,
     /// Nothing. The last frame.
     End = 4,
-    /// Like `Keys`, if a type among them needs feature level 3. An older version would restore such
-    /// a value as a string, but refuses the whole file for a frame that it does not know.
-    Level3Keys = 5,
+    /// Like `Keys`, if they hold a list, a sorted set or a stream. A reader that lacks those types
+    /// refuses the file, and does not restore them as strings.
+    OrderedKeys = 5,
     /// One part of a large collection.
     Part = 6,
     /// Any frame but the last in a file of a continuous backup (`directory/`).
@@ -147,7 +147,7 @@ impl<R: Read> FrameReader<R> {
             Kind::Bucket,
             Kind::Keys,
             Kind::End,
-            Kind::Level3Keys,
+            Kind::OrderedKeys,
             Kind::Part,
             Kind::Continuous,
             Kind::Omission,

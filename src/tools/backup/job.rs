@@ -5,14 +5,14 @@ use std::io::{BufWriter, Seek, Write};
 use std::path::PathBuf;
 
 use peerage_client::Call;
-use peerage_core::api::{Capability, Consistency, FUNCTIONS_BUCKET, Mode};
+use peerage_core::api::{Consistency, FUNCTIONS_BUCKET, Mode};
 
 use super::bucket::{self, Bucket};
 use super::copy::Copier;
 use super::cut;
 use super::omission::Lacks;
 use super::output::Output;
-use super::status::{self, Status};
+use super::status;
 use super::verify::{Contents, Header};
 use crate::tools::client::{Client, ReadLevel, retry};
 use crate::tools::failure::Failure;
@@ -65,13 +65,9 @@ impl Job<'_> {
         let level =
             super::level::to_copy(client, self.command, &self.level)?.or(Consistency::Strict);
         let (status, host) = (status::read(client)?, &client.host.clone());
-        let has_snapshots = self.has_snapshots(host, &status, &level);
+        let has_snapshots = self.has_snapshots(host, &level);
         let needs_cut = |client: &mut Client| -> Result<bool, Failure> {
-            Ok(has_snapshots
-                && status.partitions > 1
-                && Capability::Cuts
-                    .exists_at(status::confirm(client, &status.cluster)?.feature_level)
-                && cut::is_needed(client, &level)?)
+            Ok(has_snapshots && status.partitions > 1 && cut::is_needed(client, &level)?)
         };
         let (has_cut, buckets) = (needs_cut(client)?, bucket::listed(client)?);
         let single = single_partitions(&buckets);
@@ -134,21 +130,16 @@ impl Job<'_> {
     }
 
     /// Whether to read from snapshots. Warns if they are wanted and cannot be had.
-    fn has_snapshots(&self, host: &Host, status: &Status, level: &ReadLevel) -> bool {
-        let need = if self.no_snapshot {
-            return false;
-        } else if !Capability::Snapshots.exists_at(status.feature_level) {
-            "`peerage cluster upgrade`"
-        } else if !level.reads_majority() {
-            "--level quorum or higher"
-        } else {
-            return true;
-        };
-        let command = self.command;
-        host.note(&format!(
-            "{command}: warning: keys may be of different moments; a snapshot needs {need}"
-        ));
-        false
+    fn has_snapshots(&self, host: &Host, level: &ReadLevel) -> bool {
+        let is_possible = level.reads_majority();
+        if !self.no_snapshot && !is_possible {
+            host.note(&format!(
+                "{}: warning: keys may be of different moments; a snapshot needs --level quorum or \
+                 higher",
+                self.command
+            ));
+        }
+        !self.no_snapshot && is_possible
     }
 
     fn progress(&self, host: &Host, keys: u64) -> Progress {

@@ -5,8 +5,7 @@
 //! its type (empty for a string), its expiry time (0 for none) and its value.
 //! A `Part` frame has the number of its part, the number of all parts, and one record.
 
-use peerage_core::api::Capability;
-use peerage_core::api::collection::{self, KindExt};
+use peerage_core::api::collection;
 use peerage_core::encoding::{put_varint, varint};
 
 use super::file::Kind;
@@ -15,19 +14,14 @@ use crate::tools::parts::Part;
 
 /// The kind of frame for these records.
 pub(crate) fn frame_kind(records: &[Stored]) -> Kind {
-    if records.iter().any(|record| feature_level(record) >= Capability::OrderedCollections.level())
-    {
-        Kind::Level3Keys
-    } else {
-        Kind::Keys
-    }
+    let is_ordered = |kind| !matches!(kind, Some(collection::Kind::Hash | collection::Kind::Set));
+    if records.iter().flat_map(types).any(is_ordered) { Kind::OrderedKeys } else { Kind::Keys }
 }
 
-/// The feature level that the types of a record need; [`u32::MAX`] if one is unknown.
-pub(crate) fn feature_level(record: &Stored) -> u32 {
+/// The type of each collection in a record; `None` for an unknown one.
+pub(crate) fn types(record: &Stored) -> impl Iterator<Item = Option<collection::Kind>> {
     let names = std::iter::once(&record.shown).chain(&record.siblings).flat_map(|it| &it.kind);
-    let kinds = names.map(|name| collection::Kind::from_name(name));
-    kinds.map(|kind| kind.map_or(u32::MAX, collection::Kind::feature_level)).max().unwrap_or(1)
+    names.map(|name| collection::Kind::from_name(name))
 }
 
 /// Encodes the records of one frame.
@@ -120,7 +114,7 @@ mod tests {
     #[test]
     fn only_a_type_of_level_3_needs_the_newer_frame_even_as_a_sibling() {
         let version = |kind| Version { kind, expires_ms: None, value: b"[]".into() };
-        for (name, expected) in [("set", Kind::Keys), ("zset", Kind::Level3Keys)] {
+        for (name, expected) in [("set", Kind::Keys), ("zset", Kind::OrderedKeys)] {
             let siblings = vec![version(None), version(Some(name.into()))];
             let record = Stored { key: b"k".into(), shown: version(None), siblings };
             assert_eq!(frame_kind(&[record]), expected);

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use crate::tools::client::{Client, ReadLevel};
 use crate::tools::failure::Failure;
 
-/// The part of STATUS that lists the sites. Older nodes have none.
+/// The part of STATUS that lists the sites.
 #[derive(Debug, Deserialize)]
 struct Status {
     #[serde(default)]

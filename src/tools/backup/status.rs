@@ -23,7 +23,6 @@ pub(crate) struct Status {
     pub(crate) mode: Mode,
     #[serde(default)]
     pub(crate) redis_mode: String,
-    pub(crate) feature_level: u32,
     pub(crate) replicas: u64,
     pub(crate) owners: u64,
     #[serde(default)]
@@ -45,9 +44,7 @@ impl Status {
     /// empty id stands for any.
     pub(super) fn parse(answer: &Answer, cluster: &str) -> Result<Self, Failure> {
         let node = answer.text("node").unwrap_or_default();
-        if answer.raw("clock").is_none() {
-            return Err(too_old());
-        } else if answer.raw("cluster").is_none() {
+        if answer.raw("cluster").is_none() {
             return Err(Failure::Failed(format!("{node} has not joined a cluster yet")));
         }
         let status: Self = serde_json::from_str(&answer.to_json())
@@ -87,8 +84,4 @@ pub(crate) fn of_cluster(client: &mut Client, cluster: &str) -> Result<Status, F
 /// Fails unless the node that has served the last requests is still fit.
 pub(super) fn confirm(client: &mut Client, cluster: &str) -> Result<Status, Failure> {
     Status::parse(&client.call(&Call::read("STATUS"))?, cluster)
-}
-
-pub(crate) fn too_old() -> Failure {
-    Failure::Failed(String::from("a node of --addr is too old for backups; upgrade it first"))
 }

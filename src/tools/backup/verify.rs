@@ -116,7 +116,7 @@ impl<R: Read> Reader<BufReader<R>> {
                     let bucket = bucket.filter(|it| is_bucket_name(&it.name));
                     self.contents.begin(bucket.ok_or_else(malformed)?);
                 }
-                Kind::Keys | Kind::Level3Keys => {
+                Kind::Keys | Kind::OrderedKeys => {
                     let index = self.contents.buckets.len().checked_sub(1).ok_or_else(malformed)?;
                     let records = keys::decode(&payload).ok_or_else(malformed)?;
                     self.contents.add(&records);

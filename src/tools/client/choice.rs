@@ -93,7 +93,7 @@ fn node_of(error: &Error) -> Option<&str> {
     }
 }
 
-/// An older node does not tell, and is trusted.
+/// A node that has no layout yet does not tell, and refuses requests by itself.
 fn reaches_majority(status: &Answer) -> bool {
     let replicas = status.number("replicas").min(status.number("owners"));
     status.number("copies").zip(replicas).is_none_or(|(copies, replicas)| copies > replicas / 2)

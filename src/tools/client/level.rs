@@ -77,7 +77,7 @@ impl WriteLevel {
 }
 
 fn with_level(call: Call, level: Option<Consistency>, replicas: Option<u8>) -> Call {
-    let call = level.into_iter().fold(call, Call::consistency);
+    let call = level.into_iter().fold(call, Call::level);
     replicas.into_iter().fold(call, Call::replicas)
 }
 

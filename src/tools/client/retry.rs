@@ -50,9 +50,13 @@ pub(crate) fn until_done<T>(
         if waited >= SILENT_TIME && std::mem::take(&mut client.explains_wait) {
             client.host.note(&format!("peerage: waiting up to a minute for the cluster: {error}"));
         }
-        let pause_ms = (PAUSE_MS << (failures - 1).min(10)).max(error.retry_after_ms());
-        client.pause(Duration::from_millis(pause_ms.min(PAUSE_MS_MAX)));
+        client.pause(Duration::from_millis(pause_ms(failures - 1, error.retry_after_ms())));
     }
+}
+
+/// The pause after so many earlier ones without progress, or longer if a node has asked for it.
+pub(crate) fn pause_ms(earlier: u32, asked_ms: u64) -> u64 {
+    (PAUSE_MS << earlier.min(10)).max(asked_ms).min(PAUSE_MS_MAX)
 }
 
 /// Sends one request that is safe to repeat.

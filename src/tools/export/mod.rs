@@ -7,7 +7,7 @@ use std::io::{self, Write};
 
 use peerage_client::Call;
 use peerage_core::api::FUNCTIONS_BUCKET;
-use peerage_core::api::collection::{self, KindExt};
+use peerage_core::api::collection::{self};
 use peerage_core::hash::{DEFAULT_BUCKET, Token};
 use peerage_core::limits;
 
@@ -239,7 +239,7 @@ fn with_type(mut line: String, kind: Option<String>) -> String {
     line
 }
 
-/// Marks the line of a part. It has no `value`, so an older version refuses to import it.
+/// Marks the line of a part. It has no `value`, so no reader takes it for the whole key.
 fn with_part(line: String, part: Part) -> String {
     if part == Part::ONLY {
         return line;

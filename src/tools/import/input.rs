@@ -1,6 +1,5 @@
-//! Turns an input file into UTF-8 text: gzip is unpacked, UTF-16 is converted, and a byte order
-//! mark is dropped. All of that is recognised by content, not by the file's name. An RDB file is
-//! only unpacked.
+//! Turns an input file into UTF-8 text: gzip is unpacked, and a byte order mark gives the encoding
+//! and is dropped. The file's name plays no part. An RDB file is only unpacked.
 //!
 //! Reading stops with an error after [`GAP_BYTES_MAX`] bytes without a valid record, so an endless
 //! line or an endless compressed stream ends.
@@ -10,9 +9,10 @@ use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::Path;
 use std::rc::Rc;
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_rw::DecodingReader;
+use flate2::read::MultiGzDecoder;
 
-use super::file::gzip::{self, Gzip};
 use super::rdb::is_rdb;
 use crate::tools::failure::Failure;
 use crate::tools::host::{Access, Host};
@@ -25,6 +25,7 @@ const INVALID_BYTES: u64 = 128;
 const READ_BYTES: usize = 256 * 1024;
 /// Bytes at the start of the text from which its format is told.
 const SAMPLE_BYTES: u64 = 64 * 1024;
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
 /// The first bytes of files that cannot be read, and what to do about each.
 const UNREADABLE: [(&[u8], &str); 7] = [
@@ -65,13 +66,8 @@ struct Metered {
     is_file: bool,
 }
 
-/// A reader that converts to UTF-8, and fails on malformed input.
-struct Converter {
-    inner: BufReader<Box<dyn Read>>,
-    decoder: Decoder,
-    converted: Cursor<Vec<u8>>,
-    is_done: bool,
-}
+/// A decoder, and the name of its format for its errors.
+struct Named<R>(R, &'static str);
 
 impl Input {
     /// Opens a file; `-` is stdin. `encoding` applies unless the file shows its own.
@@ -102,29 +98,27 @@ impl Input {
         let metered =
             |inner, is_file| Box::new(Metered { inner, meter: Rc::clone(&meter), is_file });
         let (start, mut bytes) = peek(metered(bytes, true), 2)?;
-        if start == gzip::MAGIC {
+        if start == GZIP_MAGIC {
             meter.is_packed.set(true);
-            bytes = metered(Box::new(Gzip::new(BufReader::new(bytes))), false);
+            bytes = metered(Box::new(Named(MultiGzDecoder::new(bytes), "gzip")), false);
         }
         let (start, mut bytes) = peek(bytes, 16)?;
         if let Some((_, what)) = UNREADABLE.iter().find(|(magic, _)| start.starts_with(magic)) {
             return Err(io::Error::other(format!("it is {what}")));
         }
         meter.has_no_gaps.set(is_rdb(&start));
-        let (encoding, mark_bytes) = Encoding::for_bom(&start).unwrap_or(match start[..] {
-            _ if is_rdb(&start) => (UTF_8, 0),
-            [1..=127, 0, _, 0, ..] => (UTF_16LE, 0),
-            [0, 1..=127, 0, _, ..] => (UTF_16BE, 0),
-            _ => (encoding.unwrap_or(UTF_8), 0),
-        });
+        let given = encoding.filter(|_| !is_rdb(&start)).unwrap_or(UTF_8);
+        let (encoding, mark_bytes) = Encoding::for_bom(&start).unwrap_or((given, 0));
         bytes.read_exact(&mut [0; 3][..mark_bytes])?;
         if encoding != UTF_8 {
-            bytes = Box::new(Converter {
-                inner: BufReader::new(bytes),
-                decoder: encoding.new_decoder_without_bom_handling(),
-                converted: Cursor::default(),
-                is_done: false,
-            });
+            let decoder = encoding.new_decoder_without_bom_handling();
+            let text = DecodingReader::new(BufReader::new(bytes), decoder);
+            bytes = Box::new(Named(text, encoding.name()));
+        } else if start.iter().take(2).any(|&byte| byte == 0) {
+            let name = if start[0] == 0 { "utf-16be" } else { "utf-16le" };
+            return Err(io::Error::other(format!(
+                "it is not UTF-8; for UTF-16 without a byte order mark, add --encoding {name}"
+            )));
         }
         let (sample, bytes) = peek(bytes, SAMPLE_BYTES)?;
         Ok(Self {
@@ -157,7 +151,7 @@ pub(super) fn open(host: &Host, file: &str) -> Result<Box<dyn Read>, Failure> {
 
 /// Whether a file with these first bytes ends with a checksum.
 pub(super) fn has_checksum(start: &[u8]) -> bool {
-    start.starts_with(gzip::MAGIC) || is_rdb(start)
+    start.starts_with(GZIP_MAGIC) || is_rdb(start)
 }
 
 /// The first `count` bytes, and a reader that still begins with them.
@@ -203,23 +197,22 @@ impl Read for Metered {
     }
 }
 
-impl Read for Converter {
+impl<R: Read> Read for Named<R> {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds come from the file")]
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while !self.is_done && self.converted.fill_buf()?.is_empty() {
-            let bytes = self.inner.fill_buf()?;
-            self.is_done = bytes.is_empty();
-            let room = self.decoder.max_utf8_buffer_length_without_replacement(bytes.len());
-            let mut text = vec![0; room.expect("a buffer is small")];
-            let (result, read, written) =
-                self.decoder.decode_to_utf8_without_replacement(bytes, &mut text, self.is_done);
-            if let DecoderResult::Malformed(..) = result {
-                let name = self.decoder.encoding().name();
-                return Err(io::Error::other(format!("the text is not valid {name}")));
-            }
-            self.inner.consume(read);
-            text.truncate(written);
-            self.converted = Cursor::new(text);
-        }
-        self.converted.read(buffer)
+        let Self(decoder, name) = self;
+        decoder.read(buffer).map_err(|error| {
+            io::Error::other(match error.kind() {
+                io::ErrorKind::UnexpectedEof => format!("the {name} stream is truncated"),
+                // Not for a wrong checksum: `gzip` would pass the damaged text on.
+                io::ErrorKind::InvalidInput if error.to_string().contains("header") => format!(
+                    "the {name} file is damaged or padded ({error}); if `gzip -t FILE` accepts it, \
+                     use `gzip -dc FILE | peerage import -`"
+                ),
+                io::ErrorKind::InvalidInput => format!("the {name} file is damaged ({error})"),
+                io::ErrorKind::InvalidData => format!("the text is not valid {name}"),
+                _ => return error,
+            })
+        })
     }
 }

@@ -363,6 +363,10 @@ fn report(host: &Host, tally: &Tally, summary: &str, unit: &str, notes: &[String
     if tally.failures.len() > FAILURES_SHOWN {
         host.note(&format!("  and {} more", tally.failed - tally.kept - FAILURES_SHOWN as u64));
     }
+    for (bucket, &count) in &tally.deleted {
+        let keys = counted(count, "key");
+        host.note(&format!("import: {bucket}: deleted {keys} that the source lacks"));
+    }
     for note in notes.iter().chain(&tally.kept_keys) {
         host.note(&format!("import: {note}"));
     }

@@ -12,14 +12,14 @@ use std::thread;
 use std::time::Duration;
 
 use peerage_client::{Answer, Call, Error};
-use peerage_core::api::collection::{self, KindExt};
+use peerage_core::api::collection::{self};
 use peerage_core::hash;
 
 use super::check::{Action, Contents, Current, ExistingKeys, key_of};
 use super::databases::about;
 use super::groups::{Groups, Label};
 use super::parts::{self, Outcome, Unfinished};
-use crate::tools::client::{Client, WriteLevel};
+use crate::tools::client::{Client, WriteLevel, retry};
 use crate::tools::failure::Failure;
 use crate::tools::host::Progress;
 use crate::tools::json_lines::Line;
@@ -39,10 +39,8 @@ const CHUNKS_WAITING_MAX: usize = 2;
 const ROUNDS_MAX: u32 = 36;
 /// Such rounds after which the reason is shown; they take about a second.
 const ROUNDS_BEFORE_WARNING: u32 = 4;
-/// Initial back-off, in milliseconds; it doubles with each round that makes no progress.
-const BACK_OFF_MS: u64 = 50;
-/// Maximum back-off between rounds, in milliseconds.
-const BACK_OFF_MS_MAX: u64 = 2_000;
+/// How often a lane that waits checks for an abort, in milliseconds.
+const STEP_MS: u64 = 50;
 /// Maximum number of failure messages to keep.
 const FAILURES_KEPT: usize = 100;
 /// Maximum number of listed messages that are remembered, so that they are not repeated.
@@ -53,6 +51,8 @@ const LISTED_KEPT: usize = 10_000;
 pub(crate) struct Tally {
     /// Records that were written, or that the cluster had already.
     pub(crate) stored: u64,
+    /// The keys that were deleted in each bucket.
+    pub(crate) deleted: BTreeMap<String, u64>,
     /// Lines that were refused or could not be parsed.
     pub(crate) failed: u64,
     /// Those of the failures that are existing keys, and the lines that name them.
@@ -518,8 +518,7 @@ impl Lane<'_> {
             if idle_rounds == ROUNDS_MAX {
                 self.shared.stop(why);
             }
-            let doubled = BACK_OFF_MS << idle_rounds.min(10);
-            self.back_off(doubled.max(after_ms).min(BACK_OFF_MS_MAX));
+            self.back_off(retry::pause_ms(idle_rounds, after_ms));
             if self.shared.is_stopped() {
                 return Err(left);
             }
@@ -531,7 +530,7 @@ impl Lane<'_> {
     /// Waits between rounds, in steps, so that it notices if the import aborts.
     fn back_off(&self, mut left_ms: u64) {
         while left_ms > 0 && !self.shared.is_stopped() {
-            let step_ms = left_ms.min(BACK_OFF_MS);
+            let step_ms = left_ms.min(STEP_MS);
             self.client.pause(Duration::from_millis(step_ms));
             left_ms -= step_ms;
         }
@@ -548,9 +547,15 @@ impl Lane<'_> {
         let (mut last, mut longest_ms, mut stored) = (None, 0, 0);
         for (mut item, verdict) in items.into_iter().zip(verdicts) {
             match verdict {
-                Verdict::Done(_) if !keys_again.contains(&item.write.record.key) => {
+                Verdict::Done(answer) if !keys_again.contains(&item.write.record.key) => {
                     self.shared.existing.note_stored(&item.write, None);
-                    stored += 1;
+                    if !item.write.is_deletion {
+                        stored += 1;
+                    } else if answer.claim("deleted") || item.unknown {
+                        let bucket =
+                            item.write.bucket.unwrap_or_else(|| hash::DEFAULT_BUCKET.into());
+                        *self.shared.lock().tally.deleted.entry(bucket).or_default() += 1;
+                    }
                 }
                 Verdict::Failed(why) => self.fail(&item, why),
                 Verdict::Done(_) => again.push(item),

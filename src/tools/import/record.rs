@@ -1,9 +1,11 @@
 //! Ordinary records, such as `{"id":1,"name":"Ada"}`, which are stored whole under one of their
 //! fields.
 
+use std::collections::BTreeSet;
+
 use peerage_core::api::collection::{Kind, put_quoted};
 
-use crate::tools::json_lines::{Fields, Line, Record, Schema, missing_key};
+use crate::tools::json_lines::{Column, EXPIRY_FIELD, Fields, Line, Record, Schema, missing_key};
 use crate::tools::text;
 
 /// The key of a record that has no field `key`.
@@ -29,8 +31,9 @@ pub(super) struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    pub(super) fn parse(self, text: &str) -> Result<Line, String> {
-        let Some(form) = self.form else { return Line::parse(text, self.schema) };
+    /// Adds the names of the fields that have no effect to `ignored`.
+    pub(super) fn parse(self, text: &str, ignored: &mut BTreeSet<String>) -> Result<Line, String> {
+        let Some(form) = self.form else { return Line::parse_noting(text, self.schema, ignored) };
         let text = text.trim_start_matches('\u{feff}').trim();
         let fields: Fields<'_> =
             serde_json::from_str(text).map_err(|error| format!("not a JSON object ({error})"))?;
@@ -57,13 +60,20 @@ impl Parser<'_> {
             }
         };
         let (ttl, bucket) = (field(self.schema.ttl.named())?, field(self.schema.bucket.named())?);
-        let [ttl, bucket] = [&ttl, &bucket].map(|it| it.as_deref().map(String::from_utf8_lossy));
+        let expiry = field((self.schema.ttl == Column::Usual).then_some(EXPIRY_FIELD))?;
+        let [ttl, bucket, expiry] =
+            [&ttl, &bucket, &expiry].map(|it| it.as_deref().map(String::from_utf8_lossy));
         let line = Line::checked(Record { key, value }, ttl.as_deref(), bucket.as_deref())?;
-        Ok(Line { kind: form.kind(), ..line })
+        Line { kind: form.kind(), ..line }.with_expiry(expiry.as_deref())
     }
 
-    pub(super) fn notes(self) -> Vec<String> {
-        self.is_inferred.then(|| note(self.schema.names().0)).into_iter().collect()
+    pub(super) fn notes(self, ignored: &BTreeSet<String>) -> Vec<String> {
+        let names = ignored.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let ignored = (!ignored.is_empty()).then(|| {
+            let names = text::printable_cut(names.as_bytes(), 200);
+            format!("ignored the fields {names}; --records stores records whole")
+        });
+        self.is_inferred.then(|| note(self.schema.names().0)).into_iter().chain(ignored).collect()
     }
 }
 

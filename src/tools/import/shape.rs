@@ -10,7 +10,8 @@
 //! becomes a field.
 //!
 //! Fields named `ttl`, `bucket`, `type` or `encoding` are then ordinary data, unless `--ttl-column`
-//! or `--bucket-column` names one. A row with too few fields is invalid.
+//! or `--bucket-column` names one. `peerage_expires_at_ms` still sets the expiry. A row with too
+//! few fields is invalid.
 //!
 //! A file that is a single object, such as `{"name":"Alice","k1":"v1"}`, gives one key for each
 //! member. If a member is called `key`, `id` or `value`, the object could be a record: add

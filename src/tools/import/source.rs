@@ -1,7 +1,8 @@
 //! What `import` reads from: a file in one of several formats, or another server.
 
-use super::file::array::{self, Array};
-use super::file::object::Object;
+use std::collections::BTreeSet;
+
+use super::file::json::{self, Json};
 use super::input::Input;
 use super::record::{Form, Parser};
 use super::shape;
@@ -60,10 +61,8 @@ pub(crate) struct Options<'a> {
 pub(super) enum Format<'a> {
     /// One JSON object per line. The byte ends a line.
     Lines(u8, Parser<'a>),
-    /// JSON objects in an array, or one after the other over several lines.
-    Array(Parser<'a>),
-    /// One JSON object of keys and values.
-    Object(Values),
+    /// A JSON array, objects over several lines each, or one object of keys and values.
+    Json(json::Layout<'a>),
     /// CSV or TSV.
     Table(Layout, Values),
 }
@@ -72,6 +71,7 @@ pub(super) enum Format<'a> {
 struct Lines<'a> {
     input: Input,
     parser: Parser<'a>,
+    ignored: BTreeSet<String>,
     newline: u8,
     number: u64,
 }
@@ -97,7 +97,7 @@ impl<'a> Format<'a> {
     /// Tells the format from the start of the text.
     pub(super) fn of(input: &mut Input, options: Options<'a>) -> Result<Self, String> {
         if options.is_object || shape::is_one_object(input, options)? {
-            return Ok(Self::Object(options.schema.values));
+            return Ok(Self::Json(json::Layout::Members(options.schema.values)));
         }
         let sample = &input.sample[..];
         let is_old_mac = sample.contains(&b'\r') && !sample.contains(&b'\n');
@@ -106,7 +106,8 @@ impl<'a> Format<'a> {
         let mut lines = lines.filter(|line| !line.is_empty());
         let objects = lines.clone();
         let json_lines = || Self::Lines(newline, shape::parser(objects.clone(), options));
-        let array = || Self::Array(shape::parser(array::elements(sample).iter(), options));
+        let elements = || shape::parser(json::elements(sample).iter(), options);
+        let array = || Self::Json(json::Layout::Elements(elements()));
         let table =
             || Layout::find(sample, options).map(|it| Self::Table(it, options.schema.values));
         let Some(first) = lines.next() else { return Ok(json_lines()) };
@@ -135,9 +136,10 @@ impl<'a> Format<'a> {
 
     pub(super) fn read(self, input: Input) -> Box<dyn Source + 'a> {
         match self {
-            Self::Lines(newline, parser) => Box::new(Lines { input, parser, newline, number: 0 }),
-            Self::Array(parser) => Box::new(Array::new(input, parser)),
-            Self::Object(values) => Box::new(Object::new(input, values)),
+            Self::Lines(newline, parser) => {
+                Box::new(Lines { input, parser, ignored: BTreeSet::new(), newline, number: 0 })
+            }
+            Self::Json(layout) => Box::new(Json::new(input, layout)),
             Self::Table(layout, values) => Box::new(Table::new(input, layout, values)),
         }
     }
@@ -147,13 +149,13 @@ impl Source for Lines<'_> {
     fn next(&mut self) -> Result<Option<Entry>, String> {
         let text = json_lines::next_line(&mut self.input.text, self.newline, &mut self.number)?;
         Ok(text.map(|text| {
-            let line = text.and_then(|text| self.parser.parse(&text));
+            let line = text.and_then(|text| self.parser.parse(&text, &mut self.ignored));
             self.input.meter.on_record(line.is_ok());
             Entry { number: self.number, line }
         }))
     }
 
     fn notes(&self) -> Vec<String> {
-        self.parser.notes()
+        self.parser.notes(&self.ignored)
     }
 }

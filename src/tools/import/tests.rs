@@ -59,7 +59,7 @@ fn every_format_gives_the_same_records_in_every_encoding() {
         let marked = format!("\u{feff}{text}");
         let little = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big = |text: &str| text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        let wide: [Vec<u8>; 4] = [little(&text), little(&marked), big(&text), big(&marked)];
+        let wide: [Vec<u8>; 2] = [little(&marked), big(&marked)];
         for bytes in wide.into_iter().chain([text.clone().into(), marked.clone().into()]) {
             let (first, second) = bytes.split_at(bytes.len() / 2);
             for bytes in [gzip(&bytes), [gzip(first), gzip(second)].concat(), bytes.clone()] {
@@ -69,6 +69,15 @@ fn every_format_gives_the_same_records_in_every_encoding() {
             }
         }
     }
+}
+
+#[test]
+fn text_that_arrives_a_byte_at_a_time_is_read_whole() {
+    let text = "{\"a\":-1.5e3,\"\u{1f980}\":true,\"c\":20}";
+    let bytes = text.encode_utf16().flat_map(u16::to_le_bytes);
+    let chain = |pipe: Box<dyn Read>, byte| Box::new(pipe.chain(Cursor::new([byte]))) as _;
+    let pipe = bytes.fold(Box::new(&b"\xff\xfe"[..]) as Box<dyn Read>, chain);
+    assert_eq!(read_with(pipe, DEFAULT).unwrap(), ["1 a=-1.5e3", "2 \u{1f980}=true", "3 c=20"]);
 }
 
 #[test]
@@ -145,11 +154,20 @@ fn an_ambiguous_file_is_refused_with_the_cause() {
         (b"key;value;ttl\na;1;3.600\n", "line 2: the dot in the ttl"),
         (b"[{\"key\":1,\"value\":2},{\"key\":", "element 2: the JSON ends too early"),
         (b"\xff\xfek\0\x00\xd8e\0", "not valid UTF-16LE"),
+        (b"\xff\xfek\0e", "not valid UTF-16LE"),
+        (b"k\0e\0y\0", "--encoding utf-16le"),
+        (b"[{\"key\":1,\"value\":2},{key:3}]", "element 2: it is not JSON"),
+        (b"[{\"key\":1,\"value\":\"\xe9\"}]", "--encoding"),
+        (b"[{\"key\":1,\"value\":2},", "element 2: the JSON ends too early"),
+        (b"\0k\0e\0y", "--encoding utf-16be"),
+        (b"[{\"key\":1,\"value\":NaN}]", "element 1: it is not JSON (expected value"),
+        (b"[{\"key\":1,\"value\":2}] done", "follows the closing bracket"),
         (b"PK\x03\x04....", "save the sheet as CSV"),
         (&truncated[..truncated.len() - 4], "the gzip stream is truncated"),
     ] {
         let why = read(bytes).unwrap_err();
         assert!(why.contains(cause), "{}: {why}", bytes.escape_ascii());
+        assert!(!(why.contains("not JSON") && why.contains("encoding")), "{why}");
     }
 }
 

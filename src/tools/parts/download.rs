@@ -17,8 +17,6 @@ use crate::tools::text;
 const ATTEMPTS_MAX: u32 = 10;
 /// The first of those, which must not repeat elements of a list.
 const EXACT_ATTEMPTS: u32 = 3;
-/// How an older node, and a cluster below feature level 4, refuse a snapshot.
-const NO_SNAPSHOTS: [&str; 3] = ["bad_request", "not_permitted", "not_supported"];
 
 /// The value of a key, in one part or more.
 pub(crate) struct Download {
@@ -43,9 +41,7 @@ pub(crate) fn download(
 ) -> Result<Option<Download>, Failure> {
     let call = |command| address(Call::read(command).bytes(&[("key", key)]));
     for _ in 0..ATTEMPTS_MAX {
-        let Some(opened) = retry::call_unless(client, &call("SNAPSHOT_KEY"), &NO_SNAPSHOTS)? else {
-            return download_live(client, key, address);
-        };
+        let opened = retry::call(client, &call("SNAPSHOT_KEY"))?;
         let id = opened.text("snapshot").unwrap_or_default();
         let attempt = read_parts(client, key, &call("SNAPSHOT_PART").text("snapshot", &id));
         // A snapshot that stays open expires.

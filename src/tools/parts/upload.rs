@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peerage_client::{Answer, Call};
-use peerage_core::api::collection::{Kind, KindExt};
-use peerage_core::api::{Capability, RequestId};
+use peerage_core::api::RequestId;
+use peerage_core::api::collection::Kind;
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits::COLLECTION_PART_BYTES;
 
@@ -31,7 +31,6 @@ pub(crate) struct Limits {
     pub(crate) buckets: BTreeMap<String, usize>,
     /// The buckets in which each part is stored at once.
     pub(crate) convergent: BTreeSet<String>,
-    pub(crate) feature_level: u32,
 }
 
 /// A collection that is being written. Its key does not change before [`Upload::finish`], except in
@@ -55,11 +54,6 @@ impl Limits {
         let bytes_max = |it: &Answer| usize::try_from(it.number("value_bytes_max")?).ok();
         let info = client.call(&Call::read("INFO"))?;
         let value_bytes_max = bytes_max(&info).unwrap_or(usize::MAX);
-        // A limited token may not ask for the status, so its INFO has the level.
-        let level = match info.number("feature_level") {
-            None => client.call(&Call::read("STATUS"))?.number("feature_level"),
-            known => known,
-        };
         let listed = client.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
         let limit = |bucket: Answer| bucket.text("name").zip(bytes_max(&bucket));
         let convergent = listed.iter().flatten().filter(|bucket| bucket.claim("convergent"));
@@ -67,7 +61,6 @@ impl Limits {
             value_bytes_max,
             convergent: convergent.filter_map(|bucket| bucket.text("name")).collect(),
             buckets: listed.into_iter().flatten().filter_map(limit).collect(),
-            feature_level: level.and_then(|it| it.try_into().ok()).unwrap_or(1),
         })
     }
 
@@ -77,13 +70,7 @@ impl Limits {
         let bucket = bucket.unwrap_or(DEFAULT_BUCKET);
         let of_bucket = self.buckets.get(bucket);
         let bytes_max = self.value_bytes_max.min(of_bucket.copied().unwrap_or(usize::MAX));
-        let needed = if self.convergent.contains(bucket) {
-            Capability::ConvergentChunks
-        } else {
-            Capability::PagedCollections
-        };
-        needed.exists_at(self.feature_level)
-            && text.len() > bytes_max.min(4 * COLLECTION_PART_BYTES) / STORED_GROWTH
+        text.len() > bytes_max.min(4 * COLLECTION_PART_BYTES) / STORED_GROWTH
     }
 }
 

@@ -26,9 +26,7 @@ pub(super) struct Census {
     pub(super) keys: u64,
     /// Those of them that have expired. The other fields leave them out.
     pub(super) expired: u64,
-    pub(super) feature_level: u32,
-    pub(super) has_ttl: bool,
-    pub(super) has_parts: bool,
+    pub(super) has_unknown_type: bool,
     /// The longest string, also within a collection.
     pub(super) longest_string_bytes: usize,
     /// The longest JSON text of a collection, or of a part of one.
@@ -92,7 +90,6 @@ impl Census {
         // A merged value counts only where it is written, which depends on the target.
         let single = record.siblings.is_empty().then_some(shown);
         for version in record.siblings.iter().chain(single) {
-            self.has_ttl |= version.expires_ms.is_some();
             let mut bytes = version.value.len();
             if version.kind.is_some() {
                 self.longest_collection_bytes = self.longest_collection_bytes.max(bytes);
@@ -100,8 +97,7 @@ impl Census {
             }
             self.longest_string_bytes = self.longest_string_bytes.max(bytes);
         }
-        self.has_parts |= part.is_some();
-        self.feature_level = self.feature_level.max(keys::feature_level(record));
+        self.has_unknown_type |= keys::types(record).any(|kind| kind.is_none());
         let merges = |name: &str| [Kind::Set.name(), Kind::Hash.name()].contains(&name);
         if is_first && !shown.kind.as_deref().is_none_or(merges) {
             self.ordered_types.add(&record.key);

@@ -303,7 +303,7 @@ impl Work<'_> {
 
 /// Leaves a line in the server log, to which a restore is only ordinary writes.
 fn audit(client: &mut Client, text: &str) {
-    // An older node lacks the command, and that must not stop a recovery.
+    // A failure here must not stop a recovery.
     drop(client.call(&Call::read("AUDIT").text("text", text)));
 }
 

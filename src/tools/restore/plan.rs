@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use peerage_client::Call;
-use peerage_core::api::{Capability, Consistency, FUNCTIONS_BUCKET};
+use peerage_core::api::{Consistency, FUNCTIONS_BUCKET};
 use peerage_core::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 
 use super::census::Census;
@@ -104,7 +104,7 @@ impl Plan {
             if target.census.keys + target.extra == 0 && !has_policy {
                 continue;
             }
-            let fitted = self.fit_values(&mut target).and_then(|()| self.check_types(&target));
+            let fitted = self.fit_values(&mut target).and_then(|()| Self::check_types(&target));
             fitted
                 .map_err(|why| Failure::Failed(format!("bucket {source} of the backup {why}")))?;
             let warnings = target.warnings.drain(..);
@@ -154,7 +154,6 @@ impl Plan {
             value_bytes_max: self.value_bytes_max,
             buckets: BTreeMap::new(),
             convergent: convergent.map(|it| it.name.clone()).collect(),
-            feature_level: self.status.feature_level,
         }
     }
 
@@ -252,17 +251,9 @@ impl Plan {
     }
 
     /// Fails if the bucket cannot hold the types of its keys.
-    fn check_types(&self, Target { name, policy, census, .. }: &Target) -> Result<(), String> {
-        let has_functions = name == FUNCTIONS_BUCKET && !policy.is_listed();
-        let level = policy.feature_level(census).max(if has_functions {
-            Capability::Functions.level()
-        } else {
-            1
-        });
-        if level == u32::MAX {
+    fn check_types(Target { name, policy, census, .. }: &Target) -> Result<(), String> {
+        if census.has_unknown_type {
             Err(String::from("has a type that this version does not know; use a newer one"))
-        } else if self.status.feature_level < level {
-            Err(format!("needs feature level {level}; run `peerage cluster upgrade`"))
         } else if policy.has(|it| it.convergent) && census.ordered_types.count > 0 {
             Err(format!(
                 "has lists, sorted sets or streams in {}, which the convergent bucket {name} \

@@ -12,7 +12,7 @@
 //! replicas.
 
 use peerage_client::Call;
-use peerage_core::api::{Capability, Mode};
+use peerage_core::api::Mode;
 
 use super::census::Census;
 use super::selection::Selection;
@@ -84,11 +84,6 @@ impl Policy {
         self.during.as_ref().is_some_and(setting)
     }
 
-    /// Whether the bucket ends with settings, unlike those that exist without being created.
-    pub(super) fn is_listed(&self) -> bool {
-        self.after.is_some()
-    }
-
     /// Whether the bucket ends with other settings than the backup has.
     pub(super) fn differs_from_backup(&self) -> bool {
         self.after != self.saved
@@ -104,21 +99,6 @@ impl Policy {
         } else {
             SiblingPolicy::OtherRules
         }
-    }
-
-    /// The feature level that these keys need under this policy.
-    pub(super) fn feature_level(&self, census: &Census) -> u32 {
-        let level = match &self.after {
-            Some(it) if it.allow_mult => Capability::AllowMult.level(),
-            Some(it) if it.convergent && census.has_ttl => Capability::ConvergentExpiry.level(),
-            Some(it) if it.convergent && census.has_parts => Capability::ConvergentChunks.level(),
-            Some(it) if it.single_partition || it.convergent => Capability::BucketKinds.level(),
-            Some(it) if it.evict => Capability::Eviction.level(),
-            _ if census.has_parts => Capability::PagedCollections.level(),
-            Some(it) if !it.linearizable && !it.has_index() => 1,
-            Some(_) | None => Capability::LayoutExtension.level(),
-        };
-        census.feature_level.max(level)
     }
 
     /// The requests that prepare the bucket `name` for its keys.

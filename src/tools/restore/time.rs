@@ -1,7 +1,8 @@
 //! The time to which a restore goes back, and how it is shown.
 
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
+
+use crate::tools::text::timestamp;
 
 /// A time that is not in the future, and the zone in which it was given.
 #[derive(Debug)]
@@ -16,8 +17,4 @@ pub(crate) fn show(unix_ms: u64, zone: &TimeZone) -> String {
     let time = time.to_zoned_datetime(zone.clone());
     let name = zone.iana_name().map(|name| format!(" ({name})")).unwrap_or_default();
     format!("{}{name}", time.strftime("%Y-%m-%d %H:%M:%S%.3f %:z"))
-}
-
-pub(crate) fn timestamp(unix_ms: u64) -> Option<Timestamp> {
-    Timestamp::from_millisecond(unix_ms.try_into().ok()?).ok()
 }

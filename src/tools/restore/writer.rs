@@ -15,7 +15,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use peerage_client::{Answer, Call, Error};
 use peerage_core::api::PlacedBucket;
-use peerage_core::api::collection::{self, KindExt};
+use peerage_core::api::collection::{self};
 use peerage_core::hash::{BucketId, PartitionId};
 
 use super::plan::{Plan, Target};

@@ -80,7 +80,7 @@ impl State {
         let mut reply = match request.text("cmd").unwrap().as_str() {
             "STATUS" => json!({
                 "cluster": "c", "clock": {"now_ms": 1, "suspect": false}, "partitions": 4,
-                "mode": "masterless", "feature_level": 5, "replicas": 1, "owners": 1,
+                "mode": "masterless", "replicas": 1, "owners": 1,
             }),
             "BUCKETS" => json!({"buckets": [{
                 "name": "default", "level": "quorum", "view": "winner", "linearizable": false,

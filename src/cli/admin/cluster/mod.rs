@@ -29,8 +29,7 @@ Examples:
   peerage cluster remove n2 --yes && peerage cluster wait
   peerage cluster set-replicas 5
   peerage cluster set-replicas 3 --site us   once the nodes of a new site have joined
-  peerage cluster remove-site eu
-  peerage cluster upgrade                 once every node runs this version")]
+  peerage cluster remove-site eu")]
 pub(crate) struct ClusterCommand {
     #[command(subcommand)]
     what: What,
@@ -38,14 +37,6 @@ pub(crate) struct ClusterCommand {
 
 #[derive(Subcommand, Debug)]
 enum What {
-    /// Switch a cluster of an earlier version to the current formats; there is no way back
-    Upgrade {
-        /// A member that is gone for good, whose version is not checked; may be repeated
-        #[arg(long, value_name = "NAME", value_delimiter = ',')]
-        without: Vec<String>,
-        #[command(flatten)]
-        flags: ChangeFlags,
-    },
     /// Give a member that owns nothing its share of the data
     Add {
         /// The member, as `peerage status` names it
@@ -121,19 +112,12 @@ struct ChangeFlags {
 
 impl ClusterCommand {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let list = |names: &[String]| serde_json::Value::from(names).to_string();
         match &self.what {
-            What::Upgrade { without, flags } => {
-                flags.run("CLUSTER_UPGRADE", |call| call.json("without", &list(without)))
-            }
             What::Add { name, flags } => flags.run("CLUSTER_ADD", |call| call.text("node", name)),
             What::Remove { name, flags } => {
                 flags.run("CLUSTER_REMOVE", |call| call.text("node", name))
             }
             What::SetReplicas { replicas, site, flags } => {
-                if site.is_some() {
-                    flags.check_knows_sites()?;
-                }
                 flags.run("CLUSTER_SET_REPLICAS", |call| {
                     let call = call.number("replicas", u64::from(*replicas));
                     site.iter().fold(call, |call, site| call.text("site", site))
@@ -144,7 +128,8 @@ impl ClusterCommand {
             }),
             What::Cancel { flags } => flags.run("CLUSTER_CANCEL", |call| call),
             What::ForceRemove { names, flags } => {
-                flags.run("CLUSTER_FORCE_REMOVE", |call| call.json("nodes", &list(names)))
+                let names = serde_json::Value::from(&names[..]).to_string();
+                flags.run("CLUSTER_FORCE_REMOVE", |call| call.json("nodes", &names))
             }
             What::SetRedisMode { mode, flags } => {
                 set_redis_mode(&flags.client, *mode, Consent::of(flags.dry_run, flags.yes))
@@ -155,19 +140,6 @@ impl ClusterCommand {
 }
 
 impl ChangeFlags {
-    /// An earlier release would ignore the site, and change the factor of the whole cluster.
-    fn check_knows_sites(&self) -> Result<(), Failure> {
-        let mut client = self.client.outside_buckets().client()?;
-        let status = client.call(&Call::read("STATUS")).map_err(nothing_changed)?;
-        if status.text("phase").as_deref() != Some("member") || status.raw("sites").is_some() {
-            return Ok(());
-        }
-        Err(Failure::Failed(String::from(
-            "this node runs an earlier release, which has no sites; run this release on every \
-             node, then `peerage cluster upgrade`. Nothing was changed.",
-        )))
-    }
-
     /// Shows the plan of a command and, once that is confirmed, carries it out.
     fn run(&self, command: &str, with_arguments: impl Fn(Call) -> Call) -> Result<(), Failure> {
         let mut client =

@@ -26,22 +26,18 @@ pub(super) struct Plan {
     copies: u64,
     zones: u64,
     members: Vec<Member>,
-    #[serde(default)]
     pub(super) sites: Vec<SitePlan>,
     warnings: Vec<String>,
     /// The warnings that come from the ledgers, and so are in no reply.
     #[serde(skip)]
     unfinished: Vec<String>,
-    #[serde(default)]
     partitions_lost: u64,
-    #[serde(default)]
     partitions_at_risk: u64,
 }
 
 #[derive(Debug, Deserialize)]
 struct Member {
     name: String,
-    #[serde(default)]
     site: String,
     zone: String,
     before: u64,

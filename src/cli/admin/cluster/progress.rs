@@ -1,7 +1,7 @@
 //! The state of the ring in a STATUS reply, put into words for `status`, `cluster wait` and `dev`.
 
 use peerage_client::Answer;
-use peerage_core::api::{Capability, Mode};
+use peerage_core::api::Mode;
 use peerage_core::cluster::ring::SiteStatus;
 use serde::Deserialize;
 
@@ -14,8 +14,8 @@ use crate::cli::output::text::counted;
 pub(crate) struct RingState {
     /// What the node waits for, while it is no member.
     detail: Option<String>,
-    /// `None` if the node is no member, or runs the first release.
-    pub(crate) feature_level: Option<u32>,
+    /// Which nodes speak another peer protocol, and the remedy.
+    pub(super) protocol_mismatch: Option<String>,
     partitions: Option<u64>,
     replicas: Option<u64>,
     mode: Option<Mode>,
@@ -45,7 +45,7 @@ struct Change {
 pub(crate) struct Member {
     pub(crate) name: String,
     pub(crate) client_addr: String,
-    reachable: bool,
+    pub(super) reachable: bool,
     partitions: u64,
     site: String,
     ring: String,
@@ -148,8 +148,8 @@ impl RingState {
 
     /// What is left to wait for until the ring is settled with at least this many living owners.
     pub(crate) fn pending(&self, owners: u64) -> Vec<String> {
-        if self.feature_level.is_none() || self.detail.is_some() {
-            return vec![format!("waiting: {}", self.detail.as_deref().unwrap_or("starting"))];
+        if let Some(detail) = self.protocol_mismatch.as_ref().or(self.detail.as_ref()) {
+            return vec![format!("waiting: {detail}")];
         }
         let mut lines = self.activity();
         let stalled = self.members.iter().filter(|it| {
@@ -201,14 +201,8 @@ impl RingState {
         if self.sites.iter().any(|site| site.name == member.site && site.advice.is_some()) {
             return None;
         }
-        let first = if self.has_fixed_ring() { "`peerage cluster upgrade` and " } else { "" };
-        let advice = format!("waiting: {name} needs {first}`peerage cluster add {name}`");
+        let advice = format!("waiting: {name} needs `peerage cluster add {name}`");
         (member.ring == "standby").then_some(advice)
-    }
-
-    /// Whether the cluster must be upgraded before its ring can change.
-    pub(crate) fn has_fixed_ring(&self) -> bool {
-        self.feature_level.is_some_and(|level| !Capability::RingChanges.exists_at(level))
     }
 }
 
@@ -233,7 +227,7 @@ mod tests {
         let pending = |conditions: &[&str]| {
             let member =
                 json!({"name": "n1", "reachable": true, "partitions": 1, "conditions": conditions});
-            let status = json!({"feature_level": 4, "settled": true, "members": [member]});
+            let status = json!({"settled": true, "members": [member]});
             serde_json::from_value::<RingState>(status).unwrap().pending(1)
         };
         assert_eq!(pending(&["disk_stalled"]), ["waiting: the disk of n1 is stalled"]);
@@ -245,7 +239,7 @@ mod tests {
         let pending = |copies: u64, is_n2_up: bool| {
             let member = |name, is_up| json!({"name": name, "reachable": is_up, "partitions": 8});
             let members = [member("n1", true), member("n2", is_n2_up)];
-            let status = json!({"feature_level": 4, "settled": true, "partitions": 8, "replicas": 3,
+            let status = json!({"settled": true, "partitions": 8, "replicas": 3,
                 "owners": 2, "copies": copies, "members": members});
             serde_json::from_value::<RingState>(status).unwrap().pending_before_a_stop(0).concat()
         };

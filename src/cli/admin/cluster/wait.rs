@@ -1,10 +1,14 @@
 //! `cluster wait`: polls STATUS until a node may be stopped, and prints what changes meanwhile.
+//!
+//! While the nodes speak different peer protocols, only further restarts can help. So the command
+//! fails then, instead of holding up the rollout that would make them.
 
 use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
 use peerage_client::{Answer, Call};
+use peerage_core::wire::ProtocolMismatch;
 use tokio::time::Instant;
 
 use super::progress::RingState;
@@ -21,6 +25,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which no node may answer, as while it starts, before the command gives up.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// How long a protocol mismatch must last before the command gives up. Nodes go on reporting one
+/// for a moment after the last restart.
+const MISMATCH_MAX: Duration = Duration::from_millis(ProtocolMismatch::SHOWN_MS + 1_000);
+/// The timeout for a member that the queried node cannot reach, in milliseconds.
+const ABSENT_TIMEOUT_MS: u32 = 500;
 
 /// Arguments of `cluster wait`.
 #[derive(Args, Debug)]
@@ -42,14 +51,24 @@ impl Wait {
         let mut client = flags.client()?;
         let started = Instant::now();
         let (mut heard, mut next_report, mut reported) = (started, started, Vec::new());
+        let mut split_since = None;
         loop {
             let pending = match client.try_read(&Call::read("STATUS"))? {
                 Ok(answer) => {
                     heard = Instant::now();
-                    let ring = ring_of(&answer)?;
+                    let ring = RingState::of(&answer)?;
                     let pending = ring.pending_before_a_stop(self.nodes.unwrap_or(0));
                     if pending.is_empty() {
                         return self.finish(&answer, &ring);
+                    }
+                    match self.mismatch(&ring) {
+                        None => split_since = None,
+                        Some(text)
+                            if split_since.get_or_insert(heard).elapsed() >= MISMATCH_MAX =>
+                        {
+                            return Err(Failure::Failed(format!("cannot settle: {text}")));
+                        }
+                        Some(_) => {}
                     }
                     // The node that is asked may be the one that leaves.
                     let known = flags.addr.len();
@@ -80,6 +99,18 @@ impl Wait {
         }
     }
 
+    /// A protocol mismatch that the queried node reports, or else a member that it cannot reach.
+    fn mismatch(&self, ring: &RingState) -> Option<String> {
+        ring.protocol_mismatch.clone().or_else(|| {
+            let absent = ring.members.iter().find(|member| !member.reachable)?;
+            let mut flags = self.client.outside_buckets();
+            flags.addr = vec![absent.client_addr.clone()];
+            flags.timeout_ms = Some(ABSENT_TIMEOUT_MS);
+            let status = flags.client().ok()?.try_read(&Call::read("STATUS")).ok()?.ok()?;
+            Some(format!("{} says that {}", absent.name, status.text("protocol_mismatch")?))
+        })
+    }
+
     fn finish(&self, status: &Answer, ring: &RingState) -> Result<(), Failure> {
         for advice in ring.sites.iter().filter_map(|site| site.advice.as_ref()) {
             eprintln!("warning: {advice}");
@@ -92,14 +123,4 @@ impl Wait {
         };
         writeln!(io::stdout().lock(), "{line}").map_err(Failure::output)
     }
-}
-
-fn ring_of(status: &Answer) -> Result<RingState, Failure> {
-    let ring = RingState::of(status)?;
-    if ring.feature_level.is_none() && status.text("phase").as_deref() == Some("member") {
-        let name = status.text("node").unwrap_or_default();
-        let text = format!("{name} runs an older version; ask another node with --addr");
-        return Err(Failure::Failed(text));
-    }
-    Ok(ring)
 }

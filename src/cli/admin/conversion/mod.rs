@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount};
 use peerage_client::Call;
-use peerage_core::api::{Capability, Subcode};
+use peerage_core::api::Subcode;
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits::{CHANGE_TIMEOUT_MS, PAGE_KEYS_MAX};
 use serde::Deserialize;
@@ -20,7 +20,7 @@ use crate::cli::output::progress::Progress;
 use crate::cli::serve::RedisMode;
 use crate::tools::client::retry;
 use crate::tools::pages::{FullPage, Large, Stored, databases, with_siblings};
-use crate::tools::text::printable_cut;
+use crate::tools::text::{counted, printable_cut};
 use room::Size;
 
 const POLL: Duration = Duration::from_millis(50);
@@ -120,11 +120,6 @@ pub(super) fn convert(
 ) -> Result<(), Failure> {
     let (client, mut moves) = (&mut connect(flags)?, Vec::new());
     let mut drops_values = false;
-    let level = client.call(&Call::read("STATUS"))?.number("feature_level");
-    if level.is_none_or(|level| !Capability::BucketConversion.exists_at(level)) {
-        let text = "a conversion needs `peerage cluster upgrade` first; nothing was changed";
-        return Err(Failure::Failed(text.to_owned()));
-    }
     if consent != Consent::DryRun {
         settle(client)?;
     }
@@ -153,8 +148,8 @@ pub(super) fn convert(
         };
         let nodes: Vec<&str> = it.targets.keys().map(String::as_str).collect();
         eprintln!(
-            "{name}: {} keys, {}, to {} on {}",
-            HumanCount(it.size.keys),
+            "{name}: {}, {}, to {} on {}",
+            counted(HumanCount(it.size.keys), "key"),
             HumanBytes(it.size.bytes),
             if to_single { "one partition" } else { "all partitions" },
             nodes.join(", ")

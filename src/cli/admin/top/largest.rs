@@ -67,8 +67,7 @@ impl Scan {
         while time.is_none_or(|time| started.elapsed() < time)
             && let Some((bucket, cursor)) = self.left.front().cloned()
         {
-            let call =
-                |name| Call::read(name).text("bucket", &bucket).consistency(Consistency::One);
+            let call = |name| Call::read(name).text("bucket", &bucket).level(Consistency::One);
             // The scan of an empty bucket would still read the keys of all others.
             if cursor != 0 || client.call(&call("COUNT"))?.number("count") != Some(0) {
                 let page = client.call(&call("KEY_SIZES").text("cursor", &cursor.to_string()))?;

@@ -11,7 +11,8 @@ use std::time::Duration;
 use clap::Args;
 use peerage_client::Call;
 use peerage_core::ordering::OrderBy;
-use peerage_sim::rehearsal::{Rehearsal, keys};
+use peerage_sim::Scenario;
+use peerage_sim::rehearsal::keys;
 use serde_json::Value;
 
 use super::files;
@@ -121,7 +122,7 @@ impl Init {
         lines.extend(keys_file.as_deref().map(|it| format!("keys = {}", beside(it))));
         // JSON strings are TOML strings, except for this character.
         let text = format!("{}\n{EXAMPLES}", lines.join("\n")).replace('\u{7f}', "\\u007f");
-        let mut rehearsal = Rehearsal::from_toml(&text).map_err(|errors| {
+        let mut scenario = Scenario::from_toml(&text).map_err(|errors| {
             let line = text.lines().nth(errors[0].line - 1).unwrap_or_default();
             Failure::Failed(format!(
                 "the simulator cannot model this cluster, so nothing was written: `{line}`: {}",
@@ -132,12 +133,12 @@ impl Init {
         let mut is_complete = true;
         if let Some((path, time)) = traffic_file.zip(self.record) {
             is_complete &= self.write_traffic(&path, &members, time)?;
-            files::add_traffic(&mut rehearsal, &[path])?;
+            files::add_traffic(&mut scenario, &[path])?;
         } else if !self.traffic.is_empty() {
-            files::add_traffic(&mut rehearsal, &self.traffic)?;
+            files::add_traffic(&mut scenario, &self.traffic)?;
         }
         if let Some(path) = keys_file {
-            is_complete &= self.write_keys(&path, &members, &rehearsal)?;
+            is_complete &= self.write_keys(&path, &members, &scenario)?;
         }
         self.file.as_ref().map_or_else(|| print(&text), |path| create(path, &text, &SCENARIO))?;
         let text = "the files were written, but lack what the warnings above name";
@@ -206,9 +207,9 @@ impl Init {
         &self,
         path: &Path,
         members: &[record::Member],
-        rehearsal: &Rehearsal,
+        scenario: &Scenario,
     ) -> Result<bool, Failure> {
-        let (login, needed, mut shapes) = (self.login()?, rehearsal.needed_keys(), Vec::new());
+        let (login, needed, mut shapes) = (self.login()?, scenario.needed_keys(), Vec::new());
         let mut addrs =
             self.client.addr.iter().chain(members.iter().filter_map(|it| it.1.as_ref()));
         if let Some(mut server) = addrs.find_map(|addr| Server::open(addr, &login).ok())
@@ -299,7 +300,7 @@ fn site_factor(site: &Value, nodes: &[String]) -> u64 {
 fn site(site: &Value, number: usize, nodes: &[String]) -> Vec<String> {
     let name = &site["name"];
     let trial = format!("name = 'x'\nnodes = 1\nsite = [{{name = {name}, nodes = ['n1']}}]");
-    let name = if Rehearsal::from_toml(&trial).is_ok() {
+    let name = if Scenario::from_toml(&trial).is_ok() {
         name.to_string()
     } else {
         format!("\"site-{number}\" # {name}")

@@ -10,10 +10,10 @@ pub(super) mod session;
 use std::fmt;
 use std::sync::Arc;
 
+use hex::FromHex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::encoding::Hex;
 use crate::hash::{constant_time_eq, digest};
 use crate::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
 use scope::AccessScope;
@@ -167,25 +167,18 @@ impl Grant {
 
     /// Formats the entry as a line of the tokens file, without the newline.
     pub fn line(&self) -> String {
-        format!("{} {} {}", Hex(&self.digest), self.role, self.name)
+        format!("{} {} {}", hex::encode(self.digest), self.role, self.name)
     }
 }
 
 impl User {
     fn parse(line: &str) -> Result<Self, &'static str> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let &[hex, role, name, ref scope @ ..] = words.as_slice() else {
+        let &[digits, role, name, ref scope @ ..] = words.as_slice() else {
             return Err("expected three fields");
         };
-        let digits = hex.as_bytes();
-        let mut digest = [0; 32];
-        if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
-            return Err("the first field is not 64 hexadecimal digits");
-        }
-        for (byte, pair) in digest.iter_mut().zip(digits.chunks_exact(2)) {
-            let pair = std::str::from_utf8(pair).expect("digits are ASCII");
-            *byte = u8::from_str_radix(pair, 16).expect("two digits fit a byte");
-        }
+        let digest = FromHex::from_hex(digits).ok();
+        let digest = digest.ok_or("the first field is not 64 hexadecimal digits")?;
         let role = Role::parse(role).ok_or("the second field is not read, write or admin")?;
         if !is_name(name) {
             return Err("the name is not 1 to 64 visible ASCII characters");
@@ -210,7 +203,6 @@ impl Tokens {
 
     /// The tokens of the valid lines, and the first line that is not valid. Such a line grants
     /// nothing.
-    #[doc(hidden)]
     pub fn parse_valid_lines(text: &str) -> (Self, Option<BadTokens>) {
         let (mut users, mut first_bad) = (Vec::new(), None);
         let lines = (1..).zip(text.lines().map(str::trim));
@@ -244,12 +236,9 @@ impl Tokens {
         }
         found
     }
-}
 
-#[easy_ext::ext(TokensExt)]
-pub impl Tokens {
     /// The scope of each grant, in the same order.
-    fn scopes(&self) -> impl Iterator<Item = Option<&AccessScope>> {
+    pub fn scopes(&self) -> impl Iterator<Item = Option<&AccessScope>> {
         self.0.iter().map(|user| user.scope.as_deref())
     }
 }
@@ -263,11 +252,6 @@ impl Access {
     /// Whether the client is authenticated, or need not be. Until then, tighter limits apply.
     pub fn is_authenticated(&self) -> bool {
         self.tokens.is_none() || self.granted.is_some()
-    }
-
-    #[doc(hidden)]
-    pub fn is_let_in(&self) -> bool {
-        self.is_authenticated()
     }
 
     /// Fails unless the client has at least the role `needed`.
@@ -335,12 +319,11 @@ impl Access {
     }
 }
 
-#[easy_ext::ext(AccessExt)]
-pub impl Access {
+impl Access {
     /// Switches to reloaded tokens. The client gets the role and scope that its token has there,
     /// and is no longer authenticated if the token is gone.
     #[inline]
-    fn use_tokens(&mut self, tokens: &Arc<Tokens>) -> AccessChange {
+    pub fn use_tokens(&mut self, tokens: &Arc<Tokens>) -> AccessChange {
         if self.tokens.as_ref().is_some_and(|known| Arc::ptr_eq(known, tokens)) {
             return AccessChange::None;
         }
@@ -358,13 +341,13 @@ pub impl Access {
 
     /// Like [`Access::take_failures`], but returns the digests of the tokens, if there are any.
     #[inline]
-    fn take_wrong_tokens(&mut self) -> Option<Vec<[u8; 32]>> {
+    pub fn take_wrong_tokens(&mut self) -> Option<Vec<[u8; 32]>> {
         (!self.wrong_tokens.is_empty()).then(|| std::mem::take(&mut self.wrong_tokens))
     }
 
     /// The scope of the client's token, if it is limited.
     #[inline]
-    fn scope(&self) -> Option<&Arc<AccessScope>> {
+    pub fn scope(&self) -> Option<&Arc<AccessScope>> {
         self.granted.as_ref()?.scope.as_ref()
     }
 }

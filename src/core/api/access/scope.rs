@@ -11,8 +11,7 @@
 //! ```
 //!
 //! After a reload, subscribers stop receiving the channels that they have lost. A command that has
-//! begun, such as a waiting `BLPOP`, ends under the old scope. A version of Peerage without scopes
-//! refuses such a file, so upgrade every node first.
+//! begun, such as a waiting `BLPOP`, ends under the old scope.
 
 use std::fmt;
 

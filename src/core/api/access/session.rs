@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::api::audience::Audience;
-use crate::api::{Access, Consistency, Level, PlacedBucket};
+use crate::api::{Access, Consistency, PlacedBucket};
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key};
 
@@ -16,9 +16,7 @@ pub const IN_SESSION: [&str; 8] =
 #[derive(Clone, Debug, Default)]
 pub struct Session {
     /// The default consistency level; `None` uses the bucket's.
-    pub level: Option<Level>,
-    /// The level that `level` stands for, which it cannot name if it is `local` or `each`.
-    chosen: Consistency,
+    pub level: Option<Consistency>,
     /// The default bucket.
     pub bucket: BucketId,
     /// The authentication state.
@@ -38,18 +36,6 @@ pub struct Session {
 }
 
 impl Session {
-    /// The connection's consistency level; `None` uses the bucket's.
-    #[inline]
-    pub(crate) fn consistency(&self) -> Option<Consistency> {
-        self.level
-            .map(|level| if self.chosen.level() == level { self.chosen } else { level.into() })
-    }
-
-    /// Chooses the level of the requests that name none.
-    pub(crate) fn set_consistency(&mut self, consistency: Consistency) {
-        (self.level, self.chosen) = (Some(consistency.level()), consistency);
-    }
-
     /// Records that a call was accepted from the client.
     pub fn note_call(&mut self) {
         self.pending_calls.end += 1;
@@ -95,12 +81,9 @@ impl Session {
     pub(crate) fn placed(&self, bucket: BucketId) -> PlacedBucket {
         PlacedBucket::new(bucket, self.single_partition.contains(&bucket))
     }
-}
 
-#[easy_ext::ext(SessionExt)]
-pub impl Session {
     /// Whether a newline-JSON command takes a session token.
-    fn is_carried_by(command: &str) -> bool {
+    pub fn is_carried_by(command: &str) -> bool {
         IN_SESSION.contains(&command) || matches!(command, "INCR" | "INCRBYFLOAT" | "APPEND")
     }
 }

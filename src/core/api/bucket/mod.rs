@@ -11,9 +11,9 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Fault, Level, Merge, Op, Request};
+use self::stored::{Entries, Entry};
+use super::{Consistency, Fault, Merge, Op, Request};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
-use crate::legacy::consistency;
 use crate::limits::{BUCKETS_MAX, DATABASES, KEY_BYTES_MAX, RULES_MAX, VALUE_BYTES_CEILING};
 use crate::ordering::CollectMap;
 
@@ -21,10 +21,10 @@ use crate::ordering::CollectMap;
 pub const BUCKET_NAME_BYTES_MAX: usize = 64;
 
 /// A bucket's defaults and limits. A request may override the consistency settings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// The default consistency level.
-    pub level: Level,
+    pub level: Consistency,
     /// Overrides the level's read quorum.
     pub r: Option<u8>,
     /// Overrides the level's write quorum.
@@ -35,7 +35,7 @@ pub struct Policy {
     pub value_bytes_max: Option<u32>,
 }
 
-/// The retention policy for unresolved siblings (concurrent values).
+/// The retention policy for unresolved siblings (concurrent values). A stored type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Concurrent {
     /// Losing siblings are invisible to plain reads, and expire with the winner.
@@ -46,7 +46,7 @@ pub enum Concurrent {
 }
 
 /// A bucket's definition in the layout.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
     /// The bucket's name.
     pub name: String,
@@ -58,9 +58,9 @@ pub struct Bucket {
 
 /// The buckets of a cluster: `default`, which needs no entry, and those that were created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "stored::Entries", into = "stored::Entries")]
+#[serde(from = "Entries", into = "Entries")]
 pub struct Buckets {
-    entries: BTreeMap<BucketId, Bucket>,
+    entries: Entries,
     /// Whether the entries come from a release whose default level was `sloppy` or `local`. Those
     /// two levels then stand for today's default; see `stored.rs`.
     has_old_defaults: bool,
@@ -74,7 +74,7 @@ pub struct BucketChange {
     /// Whether to create the bucket.
     pub creates: bool,
     /// See [`Policy::level`].
-    pub level: Option<Level>,
+    pub level: Option<Consistency>,
     /// See [`Policy::r`]; 0 removes the override.
     pub r: Option<u8>,
     /// See [`Policy::w`]; 0 removes the override.
@@ -136,8 +136,7 @@ impl Buckets {
     /// Every bucket, `default` among them, by name.
     pub fn by_name(&self) -> BTreeMap<String, Bucket> {
         let own = std::iter::once(Bucket::named(DEFAULT_BUCKET));
-        let in_effect = |it: &Bucket| Bucket { policy: self.in_effect(it.policy), ..it.clone() };
-        let all = own.chain(self.entries.values().map(in_effect));
+        let all = own.chain(self.entries.values().map(|entry| self.bucket_in(entry)));
         all.map(|bucket| (bucket.name.clone(), bucket)).collect_map()
     }
 
@@ -199,11 +198,11 @@ impl Buckets {
             }
         }
         let initial = Bucket::named(&change.name);
-        let old = Bucket { policy: self.policy_in_effect(id), ..found.unwrap_or(&initial).clone() };
+        let old = found.map_or_else(|| initial.clone(), |entry| self.bucket_in(entry));
         let base = if change.creates { initial } else { old.clone() };
         let rules = change.rules_after(base.rules)?;
         let new = change.applied_to(base.policy);
-        let numbers = change.numbers().into_iter().chain(new.numbers());
+        let numbers = [change.r, change.w, new.r, new.w];
         for (which, number) in ["r", "w"].into_iter().cycle().zip(numbers) {
             if let Some(number) = number.filter(|number| *number > replicas) {
                 return Err(Fault::BadLevel { which: which.to_owned(), number, row: replicas });
@@ -217,8 +216,8 @@ impl Buckets {
             ));
         }
         let is_there = self.has(id);
-        let new = Bucket { name: old.name.clone(), policy: new, rules };
-        if is_there && old == new {
+        let new = Entry::from(Bucket { name: old.name.clone(), policy: new, rules });
+        if is_there && Entry::from(old) == new {
             return Ok(self.replace_old_defaults());
         }
         if is_there && change.creates {
@@ -246,9 +245,9 @@ impl Buckets {
             return if self.exists(bucket) { Ok(()) } else { Err(Fault::NoBucket) };
         };
         if by_policy {
-            let [r, w] = policy.numbers();
-            request.level = policy.consistency();
-            (request.r, request.w) = (request.r.or(r), request.w.or(w));
+            request.level = policy.level;
+            request.r = request.r.or(policy.r);
+            request.w = request.w.or(policy.w);
         }
         policy.check_values(&request.op)
     }
@@ -316,14 +315,10 @@ impl BucketChange {
         let number =
             |new: Option<u8>, old| new.map_or(old, |number| Some(number).filter(|&n| n > 0));
         let bytes = self.value_bytes_max.map(|bytes| Some(bytes).filter(|&bytes| bytes > 0));
-        let consistency = self.consistency().unwrap_or(policy.consistency());
-        let ([r, w], [old_r, old_w]) = (self.numbers(), policy.numbers());
-        let (level, [r, w]) =
-            consistency::encode(consistency, [number(r, old_r), number(w, old_w)]);
         Policy {
-            level,
-            r,
-            w,
+            level: self.level.unwrap_or(policy.level),
+            r: number(self.r, policy.r),
+            w: number(self.w, policy.w),
             view: self.view.unwrap_or(policy.view),
             value_bytes_max: bytes.unwrap_or(policy.value_bytes_max),
         }
@@ -337,9 +332,7 @@ fn refuse<T>(text: String) -> Result<T, Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Consistency;
-    use crate::api::WriteContext;
-    use crate::api::{Expiry, Item};
+    use crate::api::{Expiry, Item, WriteContext};
     use crate::hash::Key;
 
     fn new(name: &str) -> BucketChange {
@@ -356,14 +349,14 @@ mod tests {
 
     #[test]
     fn a_change_that_comes_twice_changes_nothing_and_one_that_clashes_is_refused() {
-        let carts = BucketChange { level: Some(Level::Quorum), ..new("carts") };
+        let carts = BucketChange { level: Some(Consistency::Quorum), ..new("carts") };
         let mut buckets = with(std::slice::from_ref(&carts));
         assert_eq!(buckets.change(&carts, 3), Ok(false));
         assert!(matches!(buckets.change(&new("carts"), 3), Err(Fault::BadBucket { .. })));
         let set = BucketChange { creates: false, r: Some(1), ..new("carts") };
         assert_eq!(buckets.change(&set, 3), Ok(true));
         let policy = buckets.policy(BucketId::named("carts")).unwrap();
-        assert_eq!((policy.level, policy.r, policy.w), (Level::Quorum, Some(1), None));
+        assert_eq!((policy.level, policy.r, policy.w), (Consistency::Quorum, Some(1), None));
         let back = BucketChange { r: Some(0), ..set.clone() };
         assert_eq!(buckets.change(&back, 3), Ok(true));
         assert_eq!(buckets.policy(BucketId::named("carts")).unwrap().r, None);
@@ -374,14 +367,45 @@ mod tests {
         assert_eq!(buckets, with(&[carts]));
     }
 
+    /// A restore sets every part of a policy in one change.
+    #[test]
+    fn one_change_sets_a_level_and_removes_numbers() {
+        for &level in Consistency::VARIANTS {
+            for (r, kept) in [(0, None), (1, Some(1))] {
+                let mut buckets = with(&[BucketChange { r: Some(2), w: Some(2), ..new("b") }]);
+                let change = BucketChange { creates: false, level: Some(level), ..new("b") };
+                buckets.change(&BucketChange { r: Some(r), w: Some(0), ..change }, 3).unwrap();
+                let policy = buckets.policy(BucketId::named("b")).unwrap();
+                assert_eq!((policy.level, policy.r, policy.w), (level, kept, None));
+            }
+        }
+    }
+
+    #[test]
+    fn a_bucket_keeps_its_level_when_a_number_is_set_and_removed() {
+        use Consistency::{Each, Local, Quorum};
+        let mut buckets = Buckets::default();
+        let mut change = |level, r| {
+            buckets.change(&BucketChange { creates: false, level, r, ..new("db1") }, 3)?;
+            let policy = buckets.policy(BucketId::named("db1")).unwrap();
+            Ok::<_, Fault>((policy.level, policy.r))
+        };
+        assert_eq!(change(Some(Local), None), Ok((Local, None)));
+        assert_eq!(change(None, Some(1)), Ok((Local, Some(1))));
+        assert_eq!(change(Some(Each), None), Ok((Each, Some(1))));
+        assert_eq!(change(None, Some(0)), Ok((Each, None)));
+        assert_eq!(change(Some(Quorum), None), Ok((Quorum, None)));
+        assert!(matches!(change(None, Some(255)), Err(Fault::BadLevel { number: 255, .. })));
+    }
+
     #[test]
     fn default_is_there_without_being_created_and_can_be_changed() {
         let mut buckets = Buckets::default();
         assert_eq!(buckets.change(&new(DEFAULT_BUCKET), 3), Ok(false));
-        let set = BucketChange { level: Some(Level::All), ..BucketChange::default() };
+        let set = BucketChange { level: Some(Consistency::All), ..BucketChange::default() };
         let set = BucketChange { name: DEFAULT_BUCKET.to_owned(), ..set };
         assert_eq!(buckets.change(&set, 3), Ok(true));
-        assert_eq!(buckets.by_name()[DEFAULT_BUCKET].policy.level, Level::All);
+        assert_eq!(buckets.by_name()[DEFAULT_BUCKET].policy.level, Consistency::All);
     }
 
     #[test]
@@ -415,7 +439,7 @@ mod tests {
 
     #[test]
     fn a_policy_fills_in_what_the_client_left_open_and_nothing_else() {
-        let strict = BucketChange { level: Some(Level::Strict), r: Some(2), ..new("strict") };
+        let strict = BucketChange { level: Some(Consistency::Strict), r: Some(2), ..new("strict") };
         let buckets = with(&[strict]);
         let key = Key::new(BucketId::named("strict"), "k".into());
         let read = Request::new(Op::Get { key: key.clone() });

@@ -24,12 +24,11 @@ use paged::Head;
 pub use score::Score;
 pub(crate) use trees::{Pair, Tree, Trees};
 
-use crate::api::Capability;
 use crate::causality::Entry;
 use crate::encoding::{put_varint, varint};
 use crate::limits::INDEXED_BYTES_MAX;
 
-/// The type of a value.
+/// The type of a value. A stored type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Kind {
@@ -96,33 +95,21 @@ impl Kind {
             Self::Stream => 5,
         }
     }
-}
 
-#[easy_ext::ext(KindExt)]
-pub impl Kind {
     /// Every type but the string.
-    fn collections() -> impl Iterator<Item = Self> {
+    pub fn collections() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(|&kind| kind != Self::String)
     }
 
     /// The field of a request or an exported line that names such a type. Clients may use `type`
     /// with other words than `hash` and `set` for purposes of their own.
-    fn field_for(name: &str) -> &'static str {
+    pub fn field_for(name: &str) -> &'static str {
         if Self::from_name(name)
             .is_some_and(|kind| !matches!(kind, Self::String | Self::Hash | Self::Set))
         {
             "collection"
         } else {
             "type"
-        }
-    }
-
-    /// The feature level from which every node can store such a value.
-    fn feature_level(self) -> u32 {
-        match self {
-            Self::String => 1,
-            Self::Hash | Self::Set => Capability::HashesAndSets.level(),
-            Self::List | Self::SortedSet | Self::Stream => Capability::OrderedCollections.level(),
         }
     }
 }

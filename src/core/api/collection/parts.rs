@@ -47,7 +47,7 @@ enum Left {
     /// An index into the [`trees`] of its kind, and the first and last key to read there. A stream
     /// has the metadata that belongs to that last key.
     Keys { stage: usize, first: Bytes, last: Bytes, metadata: Bytes },
-    /// The rest of a check or a salvage. An older release refuses such a cursor.
+    /// The rest of a check or a salvage.
     Inspection(Inspection),
     /// The next rank by score in one version of a sorted set that has stale names.
     Scores { rank: usize, version: u32 },

@@ -16,8 +16,8 @@
 //! holds a number of members and of bytes. A share in a chunk may be followed by a map from actors
 //! to their last totals, each with the number of its dot. All of these are postcard.
 //!
-//! A collection that grew below feature level 4 is one record, and stays so until it is exported
-//! and imported.
+//! A large collection that was stored without chunks is one record, and stays so until it is
+//! exported and imported.
 //!
 //! A large collection differs from a small one in these ways:
 //!

@@ -15,7 +15,7 @@
 //! | 67 | a field | a [`Share`] of the increments of that field |
 //! | 68 | | an expiry (`causality/parts.rs`) |
 //! | 69 | nothing, or a field | the [`Runs`] that a reset has seen |
-//! | 70, 71 | as for 64 and 67 | a share as [`Runs`], which feature level 4 writes instead |
+//! | 70, 71 | as for 64 and 67 | a share as [`Runs`]; 64 and 67 are only read |
 //! | 72, 73 | | a span of a split set or hash (`spans.rs`) |
 //! | 74, 75 | | a cut, and a tally |
 //!
@@ -104,6 +104,7 @@ impl Part {
 
 impl Share {
     /// The share of `actor` after it adds `by`. It replaces `own`, the shares of its node.
+    #[cfg(test)]
     pub(crate) fn after(own: &[&Entry], actor: Actor, by: i64) -> Self {
         let earlier = own.iter().filter(|it| it.dot.actor != actor).max_by_key(|it| it.dot);
         let predecessor = match (earlier, own) {
@@ -114,6 +115,7 @@ impl Share {
         Self { total: total_of_node(own).wrapping_add(by.into()), predecessor }
     }
 
+    #[cfg(test)]
     pub(crate) fn encode(self) -> Bytes {
         let (actor, inherited) = self.predecessor;
         let encoded = postcard::to_stdvec(&(self.total, actor, inherited));

@@ -42,11 +42,13 @@ use crate::hash::{Fingerprint, Key};
 pub struct ConvergentWrite {
     pub(crate) key: Key,
     pub(crate) edit: Edit,
-    /// The longest member that it may store. Below feature level 4, that limits the collection.
+    /// The longest member that it may store.
     pub(crate) bytes_max: u64,
 }
 
 /// What a write does. The members of a set are pairs with empty values.
+///
+/// A stored type: the fingerprint of a request covers its encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Edit {
     Increment(i64),
@@ -66,10 +68,9 @@ pub(crate) enum Edit {
         kind: Kind,
         pairs: Vec<Pair>,
     },
-    /// This and the following need feature level 4.
     Expire(Expiry, OnlyIf),
     /// Several edits as one write. One that Redis would answer with an error changes nothing.
-    Block(Vec<Self>),
+    Block(#[serde(deserialize_with = "super::nesting::once")] Vec<Self>),
     /// SET and DEL in a block. Alone they are plain writes.
     Set(Bytes, Expiry),
     Delete,

@@ -26,7 +26,7 @@ use crate::bounds::Bound;
 use crate::causality::{Actor, Dot, Entry, RESET_TAG};
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::time::Hlc;
 
 /// The fewest bytes that a run and its actor take.
@@ -191,8 +191,8 @@ pub(crate) fn record_resets(
         if entry.is_reset() {
             entries.push(entry);
         } else if is_span(&entry) {
-            removed_spans.extend((!planted(ExtraBug::SpanNotCut)).then_some(entry));
-        } else if !planted(ExtraBug::ResetNotRecorded) {
+            removed_spans.extend((!planted(Bug::SpanNotCut)).then_some(entry));
+        } else if !planted(Bug::ResetNotRecorded) {
             counters.entry(entry.path.clone()).or_default().push(entry);
         }
     }

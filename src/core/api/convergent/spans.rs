@@ -18,7 +18,7 @@ use super::entries::{Part, kind_of, pairs, shown_kind};
 use super::runs::{deleted_runs, record_resets};
 use crate::api::collection::{Kind, Pair};
 use crate::causality::{Dot, Entry, Object, PartitionClock, VersionVector};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::time::Hlc;
 
 /// The `path` of a tally that corrects the sum of the others. Only the newest counts.
@@ -173,7 +173,7 @@ pub(crate) fn extend_span(entries: &mut Vec<Entry>, new: Entry, kind: Kind, last
     let tag = if kind == Kind::Set { Part::MemberSpan } else { Part::FieldSpan }.tag();
     let own = entries.iter().rposition(|it| it.tag == tag && precedes_on_node(it, &new));
     let own = own.map(|index| entries.remove(index));
-    let own = own.filter(|it| it.dot.actor == last.actor || !planted(ExtraBug::RestartForgetsSpan));
+    let own = own.filter(|it| it.dot.actor == last.actor || !planted(Bug::RestartForgetsSpan));
     let first = own.map_or(new.dot, |own| decode::<Span>(&own).first);
     insert(entries, Entry { tag, payload: encode(&Span { first, last }), ..new });
 }

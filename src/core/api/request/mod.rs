@@ -1,4 +1,4 @@
-//! A request as the core handles it. The released form is [`crate::legacy::Request`].
+//! A request: an operation with its options. `wire/peer/value.rs` encodes a forwarded one.
 
 pub(super) mod id;
 

@@ -1,4 +1,4 @@
-//! What searches and buckets say about the fields of values. All of it needs feature level 3.
+//! What searches and buckets say about the fields of values.
 
 use serde::{Deserialize, Serialize};
 

@@ -191,7 +191,8 @@ fn unlinked_pair(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::message::{Ballot, Neighbor};
+    use crate::cluster::Ballot;
+    use crate::cluster::message::Neighbor;
 
     fn id(number: u8) -> NodeId {
         NodeId([number; 16])

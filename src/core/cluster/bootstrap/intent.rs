@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Capability, Mode};
+use crate::api::Mode;
 use crate::causality::NodeId;
 use crate::cluster::membership::site_checks::bootstrap_conflict;
 use crate::cluster::message::CODE_MODE_DIFFERS;
-use crate::cluster::{ClusterId, Context, Layout, LayoutExt, Message, Refusal, Role};
+use crate::cluster::{ClusterId, Context, Layout, Message, Refusal, Role};
 
 /// How a node was started, as far as the others must agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,18 +34,15 @@ impl Intents {
         cx: &Context,
         cluster: ClusterId,
         roles: BTreeMap<NodeId, Role>,
-        level: u32,
     ) -> Layout {
         let asked = roles.keys().copied().find(|&node| self.of(cx, node).prefers_primary);
         // Without a preferred node, the first election would wait for a primary that never was.
         let preferred = asked.or(cx.options.has_peer_list().then_some(cx.me));
         let (partitions, replicas) = (cx.settings.partitions, cx.settings.replicas);
-        let mut layout = Layout::bootstrap(cluster, partitions, replicas, roles).at_level(level);
-        if layout.supports(Capability::LayoutExtension) {
-            layout.extension.mode = cx.options.mode.unwrap_or_default();
-            layout.extension.first_primary = preferred;
-        }
-        if cx.options.redis_standalone && layout.supports(Capability::RedisSettings) {
+        let mut layout = Layout::bootstrap(cluster, partitions, replicas, roles);
+        layout.extension.mode = cx.options.mode.unwrap_or_default();
+        layout.extension.first_primary = preferred;
+        if cx.options.redis_standalone {
             layout.begin_standalone();
         }
         layout
@@ -70,7 +67,7 @@ impl Intents {
 
     /// Tells another node how this one was started, if it was given a mode.
     pub(crate) fn send_own(&self, cx: &mut Context, node: NodeId) {
-        if cx.options.mode.is_some() && cx.node_supports(node, Capability::Modes) == Some(true) {
+        if cx.options.mode.is_some() {
             cx.send(node, Message::Intent(self.of(cx, cx.me)));
         }
     }

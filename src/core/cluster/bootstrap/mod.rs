@@ -19,7 +19,7 @@ use crate::cluster::layout::consensus::Consensus;
 use crate::cluster::membership::links::Peer;
 use crate::cluster::membership::site_checks::bootstrap_conflict;
 use crate::cluster::message::{BootstrapInfo, CODE_NAME_TAKEN, CODE_OTHER_CLUSTER, Neighbor, Seed};
-use crate::cluster::ring::join_request;
+use crate::cluster::ring::JoinOptions;
 use crate::cluster::{ClusterId, Context, Layout, Message, Refusal, Settings};
 use crate::limits;
 use crate::ordering::CollectMap;
@@ -98,7 +98,7 @@ impl Bootstrap {
         (cx.options.allow_bootstrap && is_alone && is_free && is_possible).then(|| {
             let cluster = ClusterId(cx.rng.random());
             let roles = std::iter::once((cx.me, cx.settings.role())).collect_map();
-            self.intents.first_layout(cx, cluster, roles, cx.options.bootstrap_level)
+            self.intents.first_layout(cx, cluster, roles)
         })
     }
 
@@ -298,10 +298,7 @@ impl Bootstrap {
         }
         self.next_join_request = now.plus_ms(JOIN_INTERVAL_MS);
         self.intents.send_own(cx, member);
-        match join_request(cx, member) {
-            Ok(request) => cx.send(member, request),
-            Err(refusal) => cx.refuse(refusal),
-        }
+        cx.send(member, Message::JoinRequest(JoinOptions::of(&cx.options)));
         if self.is_text_preliminary {
             self.set_text(cx, format!("asked to join cluster {cluster}"), false);
         }
@@ -410,7 +407,7 @@ impl Bootstrap {
         text
     }
 
-    /// The first layout of a cluster of these linked nodes, at the level that all of them can run.
+    /// The first layout of a cluster of these linked nodes.
     fn new_layout(&self, cx: &mut Context, members: &BTreeSet<NodeId>) -> Layout {
         let role = |node| {
             if node == cx.me {
@@ -420,9 +417,7 @@ impl Bootstrap {
         };
         let roles = members.iter().map(|&node| (node, role(node))).collect_map();
         let cluster = ClusterId(cx.rng.random());
-        let levels = members.iter().filter_map(|&node| cx.highest_level_of(node));
-        let level = levels.fold(cx.options.bootstrap_level, u32::min);
-        self.intents.first_layout(cx, cluster, roles, level)
+        self.intents.first_layout(cx, cluster, roles)
     }
 
     fn candidates(&self, cx: &Context, consensus: &Consensus) -> BTreeMap<NodeId, Candidate> {

@@ -7,7 +7,8 @@
 //! A bootstrap waits for all addresses of a name, except those of an address family in which no
 //! node answers. An empty node with seeds first listens for two seconds, and does not bootstrap if
 //! a member of an existing cluster connects to it. It cannot know of members that are down or cut
-//! off all that time; `allow_bootstrap = false` covers that case.
+//! off all that time; `allow_bootstrap = false` covers that case. A node that speaks another
+//! peer protocol may be such a member, so it holds up a bootstrap too.
 //!
 //! With a peer list, a primary-secondary cluster needs only a majority of the list, and the others
 //! join later. Any two majorities share a node, and no node bootstraps twice (`layout/paxos.rs`).
@@ -18,6 +19,7 @@ use super::intent::Intents;
 use crate::causality::NodeId;
 use crate::cluster::message::Seed;
 use crate::cluster::{Context, Severity};
+use crate::limits::NODES_MAX;
 use crate::time::Mono;
 
 /// What a node has learned about its seeds.
@@ -33,6 +35,8 @@ pub(crate) struct Seeds {
     must_log: bool,
     /// The name and address of a cluster member that has linked to this empty node.
     existing_member: Option<(String, String)>,
+    /// The addresses at which the last handshake failed because the peer protocols differ.
+    other_protocols: BTreeSet<String>,
     started: Mono,
 }
 
@@ -44,6 +48,7 @@ impl Seeds {
             client_ports: BTreeMap::new(),
             must_log: false,
             existing_member: None,
+            other_protocols: BTreeSet::new(),
             started,
         }
     }
@@ -138,6 +143,18 @@ impl Seeds {
         }
     }
 
+    /// Records that the node at an address speaks another peer protocol.
+    pub(crate) fn on_other_protocol(&mut self, addr: String) {
+        if self.other_protocols.len() < NODES_MAX {
+            self.other_protocols.insert(addr);
+        }
+    }
+
+    /// Records a successful handshake with the node at an address.
+    pub(crate) fn on_same_protocol(&mut self, addr: &str) {
+        self.other_protocols.remove(addr);
+    }
+
     /// Why this node does not bootstrap a new cluster with `members` now.
     pub(crate) fn obstacle(
         &mut self,
@@ -155,6 +172,12 @@ impl Seeds {
                 "does not bootstrap a second cluster, because {member} at {addr} belongs to one. \
                  If {name} is a member that has lost its data, restart it with --replace; to join \
                  as a new member, restart it with --seed {addr}"
+            ))
+        } else if let Some(addr) = self.other_protocols.first() {
+            Some(format!(
+                "does not bootstrap, because the node at {addr} speaks another peer protocol and \
+                 may belong to a cluster; run the same version on both, or stop that node and \
+                 restart {name}"
             ))
         } else if !cx.options.allow_bootstrap {
             Some(format!(
@@ -208,6 +231,7 @@ impl Seeds {
     }
 
     pub(super) fn on_answer(&mut self, addr: String, node: NodeId) {
+        self.on_same_protocol(&addr);
         self.answered.insert(addr, node);
     }
 }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::upgrade;
 use crate::causality::NodeId;
 use crate::cluster::message::CODE_MEMORY_LOST;
 use crate::cluster::ring::RingView;
@@ -148,6 +149,7 @@ impl Cluster {
             layout.roles.len()
         );
         self.cx.out.info(text);
+        upgrade::log(&mut self.cx, layout);
         let seq = self.cx.journal.store_layout(layout, &mut self.cx.out);
         let settled_at = self.consensus.on_adopted(layout.epoch);
         self.cx.chain.append(Arc::clone(layout), seq, &self.cx.journal);

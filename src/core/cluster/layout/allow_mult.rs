@@ -3,8 +3,8 @@
 //! Invariant: such a bucket has the view `siblings`, and its plain writes do not use the log.
 
 use crate::api::search::Definition;
-use crate::api::{Capability, Concurrent, Fault, Mode};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::{Concurrent, Fault, Mode};
+use crate::cluster::Layout;
 use crate::hash::BucketId;
 
 impl Layout {
@@ -22,8 +22,6 @@ impl Layout {
             "differs in the bucket that exists already; `bucket set` changes that"
         } else if !is_on {
             return Ok(false);
-        } else if !self.supports(Capability::AllowMult) {
-            "needs feature level 5; upgrade every node, then run `peerage cluster upgrade`"
         } else if self.mode() == Mode::PrimarySecondary {
             "needs a masterless cluster, because a primary orders all writes"
         } else if after(bucket.linearizable, self.extension.linearizable.contains(&id))

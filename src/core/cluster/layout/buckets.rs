@@ -2,11 +2,10 @@
 //! next layout, and retries whenever another proposal wins, until it is committed or the client
 //! times out.
 
-use super::eviction::needs_upgrade;
+use crate::api::search::Definition;
 use crate::api::search::fields::FieldChoice;
-use crate::api::search::{Definition, IndexChange};
-use crate::api::{BucketChange, Capability, Concurrent, Fault, Mode};
-use crate::cluster::{Context, Layout, LayoutExt, LayoutSitesExt};
+use crate::api::{BucketChange, Concurrent, Fault, Mode};
+use crate::cluster::{Context, Layout};
 use crate::hash::{BucketId, Key};
 use crate::time::Mono;
 
@@ -24,7 +23,7 @@ impl BucketChanges {
         if self.0.is_empty() {
             return None;
         }
-        self.0.retain(|(_, until)| cx.now.mono < *until);
+        self.0.retain(|(_, until)| cx.now.mono < *until && !cx.is_upgrading());
         let layout = cx.chain.layout()?;
         // A change that has taken effect, or was refused, must not undo a later one.
         self.0.retain(|(change, _)| layout.clone().define(change) == Ok(true));
@@ -73,8 +72,7 @@ impl Layout {
     /// a masterless cluster that shows one winner and has no merge rule for the key.
     #[inline]
     pub(crate) fn orders_writes(&self, key: &Key) -> bool {
-        self.supports(Capability::OrderedWrites)
-            && !key.bucket.is_internal()
+        !key.bucket.is_internal()
             && self.mode() != Mode::PrimarySecondary
             && !self.is_linearizable(key.bucket)
             && !self.is_convergent(key.bucket)
@@ -91,10 +89,6 @@ impl Layout {
         let id = BucketId::named(&change.name);
         let was = self.extension.linearizable.contains(&id);
         let wanted = change.linearizable.unwrap_or(was && !change.creates);
-        if wanted && !self.supports(Capability::Consensus) {
-            let text = String::from("a linearizable bucket needs `peerage cluster upgrade` first");
-            return Err(Fault::BadBucket { text });
-        }
         if change.creates && wanted != was && self.buckets.has(id) {
             let text = format!(
                 "the bucket {} exists already, with another policy; `bucket set` changes that",
@@ -117,18 +111,10 @@ impl Layout {
         &mut self,
         Definition { bucket, index, fields, .. }: &Definition,
     ) -> Result<bool, Fault> {
-        if *index != IndexChange::default() && !self.supports(Capability::Search) {
-            let text =
-                "search needs feature level 2; run `peerage cluster upgrade` first".to_owned();
-            return Err(Fault::BadBucket { text });
-        }
         let mut indexes = self.extension.indexes.clone();
         let id = BucketId::named(&bucket.name);
         let choice = self.field_choice(id).after(fields);
         let has_new_fields = choice != self.field_choice(id);
-        if has_new_fields && !self.supports(Capability::SearchFields) {
-            return Err(Fault::BadBucket { text: needs_upgrade("a choice of fields") });
-        }
         let has_new_index = indexes.change(id, *index)? || has_new_fields;
         if has_new_index && bucket.creates && self.buckets.has(id) {
             let text = format!(

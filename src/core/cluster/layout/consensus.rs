@@ -7,14 +7,12 @@ use std::sync::Arc;
 use rand::RngExt;
 
 use super::paxos::{Proposal, Vote, VoteOutcome};
-use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::journal::AcceptorRecord;
-use crate::cluster::message::{Ballot, CODE_MEMORY_LOST};
-use crate::cluster::{Context, Layout, Message, Refusal};
+use crate::cluster::message::{CODE_MEMORY_LOST, Quorum};
+use crate::cluster::{Ballot, Context, Layout, Message, Refusal};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-
 use crate::time::Mono;
 
 /// Timeout of the first ballot, in milliseconds: two round trips, each with an fsync on a slow
@@ -109,6 +107,11 @@ impl Consensus {
 
     fn has_promised(&self) -> bool {
         self.acceptor.promised != Ballot::default()
+    }
+
+    /// Whether the acceptor has promised another node's ballot since this start.
+    pub(crate) fn follows_another(&self, me: NodeId) -> bool {
+        self.active_at.is_some() && self.acceptor.promised.node != me
     }
 
     /// Whether the acceptor has waited for a decision for longer than a ballot normally takes.
@@ -225,11 +228,14 @@ impl Consensus {
             let request = if let Some(layout) = layout.cloned() {
                 Message::PaxAccept { ballot, layout }
             } else {
-                let names_acceptors = self.is_new_bootstrap
-                    || proposal.is_unanimous
-                        && cx.node_supports(node, Capability::UnanimousBallots) == Some(true);
-                let fresh_birth = names_acceptors.then(|| proposal.acceptors.clone());
-                Message::PaxPrepare { instance, ballot, fresh_birth }
+                let quorum = if self.is_new_bootstrap {
+                    Quorum::Founders(proposal.acceptors.clone())
+                } else if proposal.is_unanimous {
+                    Quorum::Unanimous
+                } else {
+                    Quorum::Ordinary
+                };
+                Message::PaxPrepare { instance, ballot, quorum }
             };
             cx.send(node, request);
         }

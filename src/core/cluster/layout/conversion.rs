@@ -2,7 +2,7 @@
 
 use crate::api::conversion::{Conversion, ConversionProgress, ConversionStep, Stage};
 use crate::api::search::Definition;
-use crate::api::{BucketChange, Capability, Concurrent, Fault, Subcode};
+use crate::api::{BucketChange, Concurrent, Fault, Subcode};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, CURSOR_MARKS};
 
@@ -107,7 +107,6 @@ impl Layout {
         to_single: bool,
     ) -> Result<bool, Fault> {
         let (id, name) = (BucketId::named(&bucket.name), &bucket.name);
-        self.require(Capability::BucketConversion, "converting a bucket that has keys")?;
         if self.conversion(id).is_some_and(|conversion| conversion.to_single_partition == to_single)
         {
             return Ok(false);

@@ -4,8 +4,8 @@
 //! no node that has an older layout evicts or writes a key afterwards.
 
 use crate::api::search::{Definition, Step};
-use crate::api::{Capability, Fault, databases};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::{Fault, databases};
+use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::limits::BUCKETS_MAX;
 
@@ -29,9 +29,7 @@ impl Layout {
     ) -> Result<bool, Fault> {
         let id = BucketId::named(&bucket.name);
         let evicts = evict.unwrap_or(self.evicts(id) && !bucket.creates);
-        let text = if evicts && !self.supports(Capability::Eviction) {
-            needs_upgrade("an evicting bucket")
-        } else if evicts && is_convergent {
+        let text = if evicts && is_convergent {
             "a convergent bucket cannot evict, because a part of a counter or a set could outlive \
              the rest; turn one of them off, or use two buckets"
                 .to_owned()
@@ -52,9 +50,6 @@ impl Layout {
         if databases().contains(&id) {
             let text = format!("{name} is a database and cannot be removed; FLUSHDB empties it");
             return Err(Fault::BadBucket { text });
-        }
-        if !self.supports(Capability::BucketRemoval) {
-            return Err(Fault::BadBucket { text: needs_upgrade("removing a bucket") });
         }
         if !self.buckets.has(id) {
             return Ok(false);
@@ -83,8 +78,4 @@ impl Layout {
         self.buckets.remove(id);
         Ok(true)
     }
-}
-
-pub(super) fn needs_upgrade(what: &str) -> String {
-    format!("{what} needs feature level 3; upgrade every node, then run `peerage cluster upgrade`")
 }

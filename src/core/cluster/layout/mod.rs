@@ -1,9 +1,5 @@
 //! The layout: one version of the cluster's membership and partition table.
 //!
-//! Layouts are sent and hashed in a compact form, in which a replica set is a list of indexes into
-//! the sorted roles. With 1,024 partitions and three replicas that takes 4 KiB instead of 50.
-//! Decoding validates the input, so every [`Layout`] satisfies the invariants of its fields.
-//!
 //! An explicit table assigns partitions to nodes. Unlike random tokens, a table lets `placement.rs`
 //! balance the partitions, spread them over zones and move as few as possible. Nodes compare tables
 //! by hash and never recompute them.
@@ -14,6 +10,7 @@ pub(super) mod buckets;
 pub(super) mod chain;
 pub(super) mod consensus;
 mod conversion;
+pub(super) mod encoding;
 mod eviction;
 pub(super) mod extension;
 mod partitioning;
@@ -22,30 +19,24 @@ pub(super) mod placement;
 mod redis;
 pub(super) mod settling;
 pub(super) mod sites;
+mod upgrade;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use serde::de::{Error as _, SeqAccess, Visitor};
-use serde::ser::SerializeTuple;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 
+use crate::api::Buckets;
 use crate::api::search::Definition;
-use crate::api::{Buckets, Capability};
-use crate::causality::{NodeId, NodeTag, Ring};
-use crate::cluster::LayoutRingExt;
-use crate::cluster::membership::identity::node_id;
-use crate::encoding::Hex;
+use crate::causality::{NodeId, Ring};
 use crate::hash::{BucketId, CURSOR_MARKS, PartitionId};
-pub use crate::legacy::zone::RoleExt;
 use crate::limits;
 use crate::ordering::OrderBy;
-pub use extension::ExtensionExt;
-use extension::{Extension, LEVEL_1, LEVEL_MAX};
-pub use sites::LayoutSitesExt;
+use encoding::LEVEL_MAX;
+use extension::Extension;
 
 /// The default capacity of a member.
 pub const CAPACITY_DEFAULT: u32 = 100;
@@ -61,11 +52,6 @@ impl ClusterId {
     pub fn cursor_tag(self) -> u64 {
         let [first, ..] = crate::hash::digest(&self.0);
         (u64::from(first) % CURSOR_MARKS).max(1)
-    }
-
-    #[doc(hidden)]
-    pub fn cursor_mark(self) -> u64 {
-        self.cursor_tag()
     }
 }
 
@@ -104,7 +90,7 @@ pub struct Layout {
     pub previous: LayoutHash,
     /// The cluster's id.
     pub cluster: ClusterId,
-    /// Formats and features that every member can read.
+    /// The version of the encoding. The shards get only layouts of the newest one.
     pub feature_level: u32,
     /// Number of partitions: a power of two, fixed at bootstrap.
     pub partitions: u16,
@@ -119,13 +105,12 @@ pub struct Layout {
     pub table: Vec<Owners>,
     /// The buckets, with their policies.
     pub buckets: Buckets,
-    /// What feature level 2 adds; the default at level 1, where it is not encoded.
+    /// The state of ring changes, the mode, the sites and further settings of the buckets.
     pub extension: Extension,
 }
 
 impl Layout {
-    /// The first layout of a cluster: every node of `roles` owns its part. It is at feature
-    /// level 1; see [`Layout::at_level`].
+    /// The first layout of a cluster: every node of `roles` owns its part.
     pub fn bootstrap(
         cluster: ClusterId,
         partitions: u16,
@@ -137,7 +122,7 @@ impl Layout {
             epoch: 1,
             previous: LayoutHash::default(),
             cluster,
-            feature_level: LEVEL_1,
+            feature_level: LEVEL_MAX,
             partitions,
             replicas: if sites.is_empty() { replicas } else { sites::total(&sites) },
             voters: voters::choose(cluster, &roles),
@@ -150,43 +135,12 @@ impl Layout {
         layout
     }
 
-    #[doc(hidden)]
-    pub fn born(
-        cluster: ClusterId,
-        partitions: u16,
-        replicas: u8,
-        roles: BTreeMap<NodeId, Role>,
-    ) -> Self {
-        Self::bootstrap(cluster, partitions, replicas, roles)
-    }
-
-    /// The same layout at another feature level.
-    #[must_use]
-    pub fn at_level(self, feature_level: u32) -> Self {
-        Self { feature_level, ..self }
-    }
-
-    /// The next link of the chain, with nothing changed yet.
+    /// The next link of the chain, with nothing changed yet. An old layout is upgraded.
     #[must_use]
     pub fn successor(&self) -> Self {
-        Self { epoch: self.epoch + 1, previous: self.hash(), ..self.clone() }
-    }
-
-    /// The layout that follows this one when `newcomers` join. They own no partitions: the table
-    /// stays as it is until a planned change.
-    #[must_use]
-    pub fn with_new_members(&self, newcomers: BTreeMap<NodeId, Role>) -> Self {
-        let mut next = self.successor();
-        next.roles.extend(newcomers);
-        next.update_sites();
-        next.elect_voters();
+        let mut next = Self { epoch: self.epoch + 1, previous: self.hash(), ..self.clone() };
+        next.upgrade();
         next
-    }
-
-    #[must_use]
-    #[doc(hidden)]
-    pub fn with_newcomers(&self, newcomers: BTreeMap<NodeId, Role>) -> Self {
-        self.with_new_members(newcomers)
     }
 
     /// Chooses the voters among the members that are not given up for dead, in the sites that
@@ -232,11 +186,6 @@ impl Layout {
         self.table.get(usize::from(partition.0)).expect("a partition lies within its ring")
     }
 
-    #[doc(hidden)]
-    pub fn row(&self, partition: PartitionId) -> &[NodeId] {
-        self.replica_set(partition)
-    }
-
     /// The identifier that binds session tokens to this cluster's ring.
     pub fn ring(&self) -> Ring {
         let [a, b, c, d, ..] = self.cluster.0;
@@ -276,222 +225,21 @@ impl Layout {
     pub fn owned_by(&self, node: NodeId) -> usize {
         self.table.iter().filter(|replica_set| replica_set.contains(&node)).count()
     }
-}
 
-#[easy_ext::ext(LayoutExt)]
-pub impl Layout {
-    /// Whether the cluster's feature level has `capability`.
-    #[inline]
-    fn supports(&self, capability: Capability) -> bool {
-        capability.exists_at(self.feature_level)
-    }
-
-    fn is_converting(&self, bucket: BucketId) -> bool {
+    /// Whether a conversion of the bucket is under way.
+    pub fn is_converting(&self, bucket: BucketId) -> bool {
         self.conversion(bucket).is_some()
     }
 
     /// Whether the cluster's Redis mode is `standalone`.
-    fn is_standalone(&self) -> bool {
+    pub fn is_standalone(&self) -> bool {
         self.extension.redis.is_standalone == Some(true)
     }
 }
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&Hex(&self.0), f)
-    }
-}
-
-impl Serialize for Layout {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let count = 1
-            + usize::from(self.supports(Capability::LayoutExtension))
-            + 4 * usize::from(self.supports(Capability::Sites));
-        let count = count
-            + usize::from(self.supports(Capability::RedisSettings))
-            + usize::from(self.supports(Capability::AllowMult));
-        let mut parts = serializer.serialize_tuple(count)?;
-        parts.serialize_element(&LayoutForm::from(self))?;
-        if self.supports(Capability::LayoutExtension) {
-            parts.serialize_element(&self.extension)?;
-        }
-        if self.supports(Capability::Sites) {
-            parts.serialize_element(&self.extension.partitioning)?;
-            parts.serialize_element(&self.extension.sites)?;
-            parts.serialize_element(&self.extension.ring.sites)?;
-            parts.serialize_element(&self.extension.fields)?;
-        }
-        if self.supports(Capability::RedisSettings) {
-            parts.serialize_element(&(&self.extension.redis, &self.extension.conversions))?;
-        }
-        if self.supports(Capability::AllowMult) {
-            parts.serialize_element(&self.extension.allow_mult)?;
-        }
-        parts.end()
-    }
-}
-
-impl<'de> Deserialize<'de> for Layout {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(8, LayoutVisitor)
-    }
-}
-
-/// Reads the level-1 fields, and then the extension if their feature level has one.
-struct LayoutVisitor;
-
-impl<'de> Visitor<'de> for LayoutVisitor {
-    type Value = Layout;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a layout")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Layout, A::Error> {
-        let truncated = || A::Error::custom("the layout is truncated");
-        let form: LayoutForm = parts.next_element()?.ok_or_else(truncated)?;
-        if !(LEVEL_1..=LEVEL_MAX).contains(&form.feature_level) {
-            return Err(A::Error::custom("the layout has an unknown feature level"));
-        }
-        let mut layout = Layout::try_from(form).map_err(A::Error::custom)?;
-        if layout.supports(Capability::LayoutExtension) {
-            layout.extension = parts.next_element()?.ok_or_else(truncated)?;
-        }
-        if layout.supports(Capability::Sites) {
-            layout.extension.partitioning = parts.next_element()?.ok_or_else(truncated)?;
-            layout.extension.sites = parts.next_element()?.ok_or_else(truncated)?;
-            layout.extension.ring.sites = parts.next_element()?.ok_or_else(truncated)?;
-            layout.extension.fields = parts.next_element()?.ok_or_else(truncated)?;
-            layout.check_sites().map_err(A::Error::custom)?;
-        }
-        if layout.supports(Capability::RedisSettings) {
-            (layout.extension.redis, layout.extension.conversions) =
-                parts.next_element()?.ok_or_else(truncated)?;
-        }
-        if layout.supports(Capability::AllowMult) {
-            layout.extension.allow_mult = parts.next_element()?.ok_or_else(truncated)?;
-        }
-        layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
-        Ok(layout)
-    }
-}
-
-/// The level-1 fields of a layout as they are encoded. Frozen.
-#[derive(Serialize, Deserialize)]
-struct LayoutForm {
-    epoch: u64,
-    previous: LayoutHash,
-    cluster: ClusterId,
-    feature_level: u32,
-    partitions: u16,
-    replicas: u8,
-    roles: BTreeMap<NodeId, Role>,
-    voters: Vec<u16>,
-    table: Vec<Vec<u16>>,
-    buckets: Buckets,
-}
-
-impl From<&Layout> for LayoutForm {
-    fn from(layout: &Layout) -> Self {
-        let order: Vec<NodeId> = layout.roles.keys().copied().collect();
-        let place = |id: &NodeId| {
-            let place = order.binary_search(id).expect("replica sets and voters name members only");
-            u16::try_from(place).expect("a layout has at most 1,000 members")
-        };
-        Self {
-            epoch: layout.epoch,
-            previous: layout.previous,
-            cluster: layout.cluster,
-            feature_level: layout.feature_level,
-            partitions: layout.partitions,
-            replicas: layout.replicas,
-            voters: layout.voters.iter().map(place).collect(),
-            table: layout
-                .table
-                .iter()
-                .map(|replica_set| replica_set.iter().map(place).collect())
-                .collect(),
-            roles: layout.roles.clone(),
-            buckets: layout.buckets.clone(),
-        }
-    }
-}
-
-impl TryFrom<LayoutForm> for Layout {
-    type Error = &'static str;
-
-    fn try_from(form: LayoutForm) -> Result<Self, &'static str> {
-        form.check_members()?;
-        let order: Vec<NodeId> = form.roles.keys().copied().collect();
-        let resolve = |places: &[u16]| -> Result<Vec<NodeId>, &'static str> {
-            let ids: Vec<NodeId> = places
-                .iter()
-                .map(|&place| order.get(usize::from(place)).copied())
-                .collect::<Option<_>>()
-                .ok_or("a replica set or the voter list of the layout names an unknown node")?;
-            // Replica sets and voter lists are short, so a quadratic check is fine.
-            if (1..ids.len()).any(|index| ids[..index].contains(&ids[index])) {
-                return Err("a replica set or the voter list of the layout names a node twice");
-            }
-            Ok(ids)
-        };
-        if form.table.len() != usize::from(form.partitions) {
-            return Err("the layout does not have one replica set per partition");
-        }
-        if form.table.iter().any(|replica_set| {
-            replica_set.is_empty() || replica_set.len() > usize::from(form.replicas)
-        }) {
-            return Err(
-                "a replica set of the layout is empty or larger than the replication factor",
-            );
-        }
-        if form.voters.is_empty() || form.voters.len() > limits::VOTERS_MAX {
-            return Err("the layout has no voters or too many");
-        }
-        Ok(Self {
-            epoch: form.epoch,
-            previous: form.previous,
-            cluster: form.cluster,
-            feature_level: form.feature_level,
-            partitions: form.partitions,
-            replicas: form.replicas,
-            voters: resolve(&form.voters)?,
-            table: form
-                .table
-                .iter()
-                .map(|replica_set| resolve(replica_set).map(Owners::from_iter))
-                .collect::<Result<_, _>>()?,
-            roles: form.roles,
-            buckets: form.buckets,
-            extension: Extension::default(),
-        })
-    }
-}
-
-impl LayoutForm {
-    fn check_members(&self) -> Result<(), &'static str> {
-        if self.epoch == 0 {
-            return Err("the layout has epoch 0");
-        }
-        let has_sites = Capability::Sites.exists_at(self.feature_level)
-            && self.replicas <= limits::REPLICA_SET_MAX;
-        let factor =
-            if has_sites { self.replicas.min(limits::REPLICAS_MAX) } else { self.replicas };
-        if !ring_is_valid(self.partitions, factor) {
-            return Err("the layout has invalid ring settings");
-        }
-        if self.roles.is_empty() || self.roles.len() > limits::NODES_MAX {
-            return Err("the layout has no members or too many");
-        }
-        if self.roles.iter().any(|(&id, role)| node_id(&role.public_key) != id) {
-            return Err("a member's id in the layout does not match its public key");
-        }
-        let names: BTreeSet<&str> = self.roles.values().map(|role| role.name.as_str()).collect();
-        let tags: BTreeSet<NodeTag> = self.roles.keys().map(|id| id.tag()).collect();
-        if names.len() < self.roles.len() || tags.len() < self.roles.len() {
-            return Err("two members of the layout share a name or a tag");
-        }
-        Ok(())
+        f.write_str(&hex::encode(self.0))
     }
 }
 

@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::api::search::{Definition, Step};
-use crate::api::{Capability, Fault, Mode, PlacedBucket};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::{Fault, Mode, PlacedBucket};
+use crate::cluster::Layout;
 use crate::hash::BucketId;
 
-/// Exists from feature level 3 on.
+/// The policies that decide where and how the keys of a bucket are stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partitioning {
     /// The single-partition buckets.
@@ -66,7 +66,7 @@ impl Layout {
     /// refused change changes nothing.
     pub(crate) fn define(&mut self, definition: &Definition) -> Result<bool, Fault> {
         if let Some(change) = &definition.redis {
-            return self.change_redis(change);
+            return Ok(self.change_redis(change));
         }
         if let Some(step) = &definition.conversion {
             return self.convert(definition, step);
@@ -86,13 +86,6 @@ impl Layout {
         }
         let allows_mult = self.allows_mult_after(definition)?;
         let evicts = self.evicts_after(definition, is_convergent)?;
-        if (is_single || is_convergent) && !self.supports(Capability::BucketKinds) {
-            let policy = if is_single { "single-partition" } else { "convergent" };
-            return refuse(format!(
-                "a {policy} bucket needs feature level 3; upgrade every node, then run \
-                 `peerage cluster upgrade`",
-            ));
-        }
         if is_convergent && let Some(why) = self.why_not_convergent(definition, is_single) {
             return refuse(format!("a convergent bucket {why}"));
         }

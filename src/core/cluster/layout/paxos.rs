@@ -20,9 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::causality::NodeId;
-use crate::cluster::Layout;
 use crate::cluster::journal::AcceptorRecord;
-use crate::cluster::message::Ballot;
+use crate::cluster::{Ballot, Layout};
 
 /// An acceptor's last accepted ballot and value.
 pub(crate) type Vote = Option<(Ballot, Arc<Layout>)>;

@@ -1,8 +1,8 @@
 //! The part of a layout that says how the cluster presents itself to Redis clients.
 
 use crate::api::redis_settings::RedisSettings;
-use crate::api::{BucketChange, Capability, Fault, PlacedBucket, Rejection, databases};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::{BucketChange, Fault, PlacedBucket, Rejection, databases};
+use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::limits::DATABASES;
 
@@ -35,23 +35,9 @@ impl Layout {
     }
 
     /// Returns whether anything changed.
-    pub(super) fn change_redis(&mut self, change: &RedisSettings) -> Result<bool, Fault> {
-        self.require(Capability::RedisSettings, "changing a Redis setting of the cluster")?;
+    pub(super) fn change_redis(&mut self, change: &RedisSettings) -> bool {
         let before = self.extension.redis.clone();
         self.extension.redis = before.clone().after(change.clone());
-        Ok(self.extension.redis != before)
-    }
-
-    /// Refuses the change `what` unless the cluster has `capability`.
-    pub(super) fn require(&self, capability: Capability, what: &str) -> Result<(), Fault> {
-        if self.supports(capability) {
-            return Ok(());
-        }
-        let instead = format!(
-            "it needs feature level {}, and nothing was changed; upgrade every node, then run \
-             `peerage cluster upgrade`",
-            capability.level()
-        );
-        Err(Fault::NotSupported { what: what.to_owned(), instead })
+        self.extension.redis != before
     }
 }

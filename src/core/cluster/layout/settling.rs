@@ -5,12 +5,14 @@
 //! epoch. Paxos then either finishes the change that it finds, or decides the unchanged layout,
 //! which voids every vote for that epoch, also on nodes that cannot be reached.
 //!
-//! A member settles in two cases:
+//! A member settles in three cases:
 //!
 //! * It has promised a ballot, and has heard no more of it. A promise counts although it carries no
 //!   value: a vote may be on one dead node alone, but a majority has promised its ballot.
 //! * A command would answer without a change, or is refused. Nothing that this node knows can rule
 //!   out a vote elsewhere, so the command waits until [`Link::settled_at`] has passed its arrival.
+//! * Its layout needs an upgrade (`upgrade.rs`). All voters begin at once, and each gives way when
+//!   it has promised the ballot of another.
 //!
 //! Invariant: once a command has succeeded, no command that ended before it began takes effect.
 //!
@@ -18,7 +20,7 @@
 
 use super::consensus::Consensus;
 use crate::cluster::ring::RingView;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::time::Mono;
 
 /// The shards' requests to settle, merged into one.
@@ -45,10 +47,10 @@ impl Settling {
         let cx = view.cx;
         let is_requested = cx.now.mono < self.until
             && self.since.is_some_and(|since| !cx.chain.is_settled_since(since));
-        let due = if is_requested {
+        let due = if is_requested || view.must_upgrade() && !consensus.follows_another(cx.me) {
             cx.now.mono
         } else {
-            if planted(ExtraBug::BallotLeftOpen) {
+            if planted(Bug::BallotLeftOpen) {
                 return None;
             }
             // A node that has lost its vote needs the proposer to recover it.

@@ -4,22 +4,23 @@
 //! names exactly the sites of the members, in order, and their factors add up to
 //! [`Layout::replicas`].
 //!
-//! All sites share one ring, so there is no second replication protocol. A node's site travels in
-//! its zone string, because the formats of roles and handshakes are frozen (`legacy/zone.rs`).
+//! All sites share one ring, so there is no second replication protocol. A node's site is stored
+//! as a prefix of its zone, and a zone without one belongs to the site `default`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, Owners, Role, RoleExt, placement};
-use crate::api::Capability;
+use super::{Layout, Owners, Role, placement};
 use crate::causality::NodeId;
-use crate::cluster::LayoutExt;
+use crate::cluster::{Hello, Settings};
 use crate::hash::PartitionId;
 use crate::limits::{REPLICA_SET_MAX, REPLICAS_MAX, SITE_NAME_BYTES_MAX, SITES_MAX};
 
 /// The site of a node that was started without one.
 pub const SITE_DEFAULT: &str = "default";
+/// Separates the site from the zone: the ASCII unit separator.
+const SEPARATOR: char = '\u{1f}';
 
 /// A site's index. It is valid only within one layout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -56,6 +57,40 @@ pub fn check_site_name(name: &str) -> Result<(), String> {
     ))
 }
 
+/// The zone string of a node in `zone` of `site`.
+pub fn qualified_zone(site: &str, zone: &str) -> String {
+    if site == SITE_DEFAULT { zone.to_owned() } else { format!("{site}{SEPARATOR}{zone}") }
+}
+
+/// The site and the zone that a zone string names.
+pub fn split_zone(qualified: &str) -> (&str, &str) {
+    qualified.split_once(SEPARATOR).unwrap_or((SITE_DEFAULT, qualified))
+}
+
+impl Role {
+    /// The name of the member's site.
+    pub fn site(&self) -> &str {
+        split_zone(&self.zone).0
+    }
+
+    /// The member's zone within its site.
+    pub fn zone_in_site(&self) -> &str {
+        split_zone(&self.zone).1
+    }
+}
+
+impl Hello {
+    pub(crate) fn site(&self) -> &str {
+        split_zone(&self.zone).0
+    }
+}
+
+impl Settings {
+    pub(crate) fn site(&self) -> &str {
+        split_zone(&self.zone).0
+    }
+}
+
 impl Layout {
     /// Every site that has members, in the order of their names. There is at least one.
     pub(crate) fn sites(&self) -> impl Iterator<Item = SiteId> + Clone + use<> {
@@ -80,7 +115,7 @@ impl Layout {
 
     /// Whether a change of expiry names its origin (`causality/renewal.rs`).
     pub(crate) fn has_renewals(&self) -> bool {
-        self.names_sites() && self.supports(Capability::SiteRenewals)
+        self.names_sites()
     }
 
     /// The names of all sites, joined by commas.
@@ -190,19 +225,16 @@ impl Layout {
         };
         (0..usize::from(self.partitions)).map(union).collect()
     }
-}
 
-#[easy_ext::ext(LayoutSitesExt)]
-pub impl Layout {
     /// Whether the members are in two or more sites.
     #[inline]
-    fn has_sites(&self) -> bool {
+    pub fn has_sites(&self) -> bool {
         self.extension.sites.len() > 1
     }
 
     /// The site of a node. With several sites, a node that is not a member is in none of them.
     #[inline]
-    fn site_of(&self, node: NodeId) -> SiteId {
+    pub fn site_of(&self, node: NodeId) -> SiteId {
         if !self.has_sites() {
             return SiteId(0);
         }
@@ -213,7 +245,7 @@ pub impl Layout {
     }
 
     /// The name of a site.
-    fn site_name(&self, site: SiteId) -> &str {
+    pub fn site_name(&self, site: SiteId) -> &str {
         match self.extension.sites.get(site.index()) {
             Some(site) => &site.name,
             None if site == SiteId::UNKNOWN => "unknown",
@@ -222,12 +254,12 @@ pub impl Layout {
     }
 
     /// The site with this name, if it has members.
-    fn site_named(&self, name: &str) -> Option<SiteId> {
+    pub fn site_named(&self, name: &str) -> Option<SiteId> {
         self.sites().find(|&site| self.site_name(site) == name)
     }
 
     /// The replication factor of a site.
-    fn site_replicas(&self, site: SiteId) -> u8 {
+    pub fn site_replicas(&self, site: SiteId) -> u8 {
         match self.extension.sites.get(site.index()) {
             Some(site) => site.replicas,
             None if self.names_sites() => 0,

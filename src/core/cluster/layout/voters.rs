@@ -9,7 +9,6 @@ use sha2::{Digest, Sha256};
 
 use super::{ClusterId, LayoutHash, Role};
 use crate::causality::NodeId;
-use crate::cluster::RoleExt;
 use crate::limits::VOTERS_MAX;
 use crate::ordering::OrderBy;
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use crate::causality::NodeId;
+use crate::cluster::Layout;
 use crate::cluster::ring::meets_every_majority;
-use crate::cluster::{Layout, LayoutSitesExt};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 /// Whether every majority that `me` can be part of has another member that has `answered`.
 pub(crate) fn is_cleared(layout: &Layout, me: NodeId, answered: &BTreeSet<NodeId>) -> bool {
@@ -21,10 +21,10 @@ pub(crate) fn is_cleared(layout: &Layout, me: NodeId, answered: &BTreeSet<NodeId
     let is_met_nearby = |group: &[NodeId]| is_met(group) && is_met(&layout.in_site(group, site));
     // The disk may also have forgotten a layout that gave it other partitions.
     let members: Vec<NodeId> = layout.roles.keys().copied().collect();
-    if planted(ExtraBug::RollbackCheckedByOtherSite) {
+    if planted(Bug::RollbackCheckedByOtherSite) {
         return is_met(&members);
     }
-    if planted(ExtraBug::RollbackClearedByWrongMajority) {
+    if planted(Bug::RollbackClearedByWrongMajority) {
         return is_met_nearby(&members);
     }
     is_met_nearby(&members)

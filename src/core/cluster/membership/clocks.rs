@@ -12,9 +12,8 @@
 use std::collections::BTreeMap;
 
 use super::round_trips::{RoundTrips, Samples};
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::{Context, LayoutExt, Message, Severity};
+use crate::cluster::{Context, Message, Severity};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
 use crate::ordering::{CollectMap, OrderBy};
 use crate::time::{ClockCheck, ClockRange, MedianClock, Mono, Now};
@@ -164,18 +163,16 @@ impl Clocks {
         self.next_round = now.plus_ms(ROUND_MS);
         self.peers.retain(|node, _| roles.contains_key(node));
         let mut read_since = None;
-        if link.layout.supports(Capability::ClockChecks) {
-            let mut requests = 0;
-            let most = REQUESTS_MAX.max((roles.len() as u64).div_ceil(INTERVAL_MS / ROUND_MS));
-            for &node in roles.keys().filter(|&&node| node != cx.me && cx.links.reaches(node)) {
-                let peer = self.peers.entry(node).or_default();
-                read_since = Some(peer.answered.min(read_since.unwrap_or(now)));
-                let is_due = peer.asked.is_none_or(|at| now.ms_since(at) >= INTERVAL_MS);
-                if is_due && requests < most {
-                    requests += 1;
-                    peer.asked = Some(now);
-                    cx.out.send_now(node, Message::ClockQuestion { asked: now });
-                }
+        let mut requests = 0;
+        let most = REQUESTS_MAX.max((roles.len() as u64).div_ceil(INTERVAL_MS / ROUND_MS));
+        for &node in roles.keys().filter(|&&node| node != cx.me && cx.links.reaches(node)) {
+            let peer = self.peers.entry(node).or_default();
+            read_since = Some(peer.answered.min(read_since.unwrap_or(now)));
+            let is_due = peer.asked.is_none_or(|at| now.ms_since(at) >= INTERVAL_MS);
+            if is_due && requests < most {
+                requests += 1;
+                peer.asked = Some(now);
+                cx.out.send_now(node, Message::ClockQuestion { asked: now });
             }
         }
         let origins = self.origins(cx);
@@ -240,7 +237,6 @@ impl Clocks {
         // With two members neither can be suspect, but purges must wait for the peer's clock.
         let is_alone = self.peers.values().all(|peer| peer.reading.is_none());
         let may_be_judged = (members > majority || is_alone)
-            && cx.supports(Capability::ClockChecks)
             && agreeing(origins, own) < majority
             && cx.now.mono.ms_since(self.started) < READING_MS_MAX;
         let unjudged = if may_be_judged { ClockCheck::Pending } else { ClockCheck::Unjudged };

@@ -94,6 +94,20 @@ impl Facts {
         if let Fact::Ring(report) = self.newest(node, Topic::Ring)? { Some(report) } else { None }
     }
 
+    /// The newest partition clock digests of each node.
+    pub(crate) fn digests(&self) -> impl Iterator<Item = (NodeId, Vec<(PartitionId, u64)>)> {
+        let digest = |(_, fact): &(u64, Fact)| {
+            if let Fact::Digest { partition, clock } = *fact {
+                Some((partition, clock))
+            } else {
+                None
+            }
+        };
+        let of_node =
+            move |state: &EndpointState| state.facts.values().filter_map(digest).collect();
+        self.members.iter().map(move |(&node, state)| (node, of_node(state)))
+    }
+
     /// Whether a node has said that it stops, and has not started since.
     pub(crate) fn has_left(&self, node: NodeId) -> bool {
         self.newest(node, Topic::Left).is_some()

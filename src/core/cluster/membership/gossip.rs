@@ -5,7 +5,7 @@
 //! its versions, receives the facts that it lacks, and sends back those that the first node lacks.
 //!
 //! A layout holds the addresses that a member joined with, and gossip carries the current ones.
-//! Gossip is lost at a restart, so from feature level 2 on the differences are also journalled.
+//! Gossip is lost at a restart, so the differences are also journalled.
 //!
 //! ```text
 //! A -> B  GossipSyn      epoch and hash of A's layout, and a checksum of A's gossip state
@@ -20,13 +20,10 @@ use rand::seq::IndexedRandom;
 
 use super::facts::{Facts, GOSSIP_PEERS, Learned};
 use super::failure::detector::FailureDetector;
-use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::message::{Fact, GossipDelta, GossipVersion};
 use crate::cluster::ring::{Report, Room};
-use crate::cluster::{
-    Context, Digests, Hello, LayoutExt, LayoutHash, LayoutRingExt, Message, Role,
-};
+use crate::cluster::{Context, Digests, Hello, LayoutHash, Message, Role};
 use crate::hash::PartitionId;
 use crate::time::Mono;
 
@@ -110,12 +107,11 @@ impl Gossip {
         for fact in [addresses, Fact::Layout { epoch, hash }] {
             self.facts.publish(cx.me, cx.generation, fact);
         }
-        let layout = cx.chain.layout().filter(|layout| layout.supports(Capability::RingReports));
-        if let (Some(report), Some(layout)) = (&mut self.own_report, layout) {
+        if let Some(report) = &mut self.own_report {
             report.room = self.own_room;
             report.is_restored = self.is_restored;
             report.at_risk.clone_from(&self.own_at_risk);
-            self.facts.publish(cx.me, cx.generation, Fact::Ring(report.readable_in(layout)));
+            self.facts.publish(cx.me, cx.generation, Fact::Ring(report.for_gossip()));
         }
     }
 
@@ -199,20 +195,22 @@ impl Gossip {
         node: NodeId,
         learned: Learned,
     ) {
-        if let Some(link) = cx.chain.durable(&cx.journal) {
-            let is_held = |partition: PartitionId| link.layout.holds(cx.me, partition);
-            let digests = learned.digests.into_iter().filter(|&(partition, _)| is_held(partition));
-            let digests: Digests = digests.collect();
-            if !digests.is_empty() {
-                cx.out.digests.push((node, digests));
-            }
-        }
+        pass_on_digests(cx, node, learned.digests);
         if learned.others {
             cx.changed = true;
             detector.on_version(node, self.facts.member_version(node));
         }
         for (suspected, member_version) in learned.suspected {
             detector.on_suspicion(cx, &mut self.facts, node, suspected, member_version);
+        }
+    }
+
+    /// Gives the shards the digests that arrived before their first layout. Gossip does not repeat
+    /// a digest until it changes.
+    pub(crate) fn pass_on_known_digests(&self, cx: &mut Context) {
+        let me = cx.me;
+        for (node, digests) in self.facts.digests().filter(|(node, _)| *node != me) {
+            pass_on_digests(cx, node, digests);
         }
     }
 
@@ -223,12 +221,15 @@ impl Gossip {
         self.facts.addresses(node).or_else(stored).unwrap_or(joined_with)
     }
 
+    /// The member whose latest known cluster address is `addr`.
+    pub(crate) fn member_at(&self, cx: &Context, addr: &str) -> Option<NodeId> {
+        let mut roles = cx.chain.layout()?.roles.iter();
+        roles.find(|&(&node, role)| self.addresses_of(node, role).0 == addr).map(|(&node, _)| node)
+    }
+
     /// Journals the addresses if they have changed.
     pub(crate) fn store_addresses(&mut self, cx: &mut Context) {
-        let Some(link) = cx.chain.newest().filter(|_| cx.supports(Capability::StoredAddresses))
-        else {
-            return;
-        };
+        let Some(link) = cx.chain.newest() else { return };
         let mut moved = Moved::new();
         for (&node, role) in &link.layout.roles {
             let (peer, client) = self.addresses_of(node, role);
@@ -241,8 +242,22 @@ impl Gossip {
             self.moved = moved;
         }
     }
+
     /// The newest ring report of a member.
     pub(crate) fn report_of(&self, cx: &Context, node: NodeId) -> Option<&Report> {
         if node == cx.me { self.own_report.as_ref() } else { self.facts.report(node) }
+    }
+}
+
+/// Gives the shards a member's digests of the partitions that they hold.
+fn pass_on_digests(cx: &mut Context, node: NodeId, digests: Vec<(PartitionId, u64)>) {
+    let Some(link) = cx.chain.durable(&cx.journal).filter(|link| !link.layout.needs_upgrade())
+    else {
+        return;
+    };
+    let held = digests.into_iter().filter(|&(partition, _)| link.layout.holds(cx.me, partition));
+    let digests: Digests = held.collect();
+    if !digests.is_empty() {
+        cx.out.digests.push((node, digests));
     }
 }

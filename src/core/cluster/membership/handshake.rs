@@ -4,7 +4,7 @@ use super::rollback::RollbackDetector;
 use super::stray::StrayDetector;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::cluster::message::{
-    CODE_BAD_HELLO, CODE_IDENTITY_CLONED, CODE_IDENTITY_IN_USE, CODE_OTHER_CLUSTER,
+    CODE_BAD_HELLO, CODE_IDENTITY_CLONED, CODE_IDENTITY_IN_USE, CODE_OTHER_PROTOCOL,
     CODE_SEED_IS_SELF, CODE_STARTING, CODE_STOPPING,
 };
 use crate::cluster::{Context, Hello, Refusal, Role, check_site_name, layout, node_id};
@@ -91,7 +91,7 @@ impl Handshakes {
             if refusal.code == CODE_IDENTITY_IN_USE {
                 // The original process is alive, so the current link belongs to a clone.
                 cx.out.reset.push(hello.node);
-            } else if refusal.code == CODE_OTHER_CLUSTER {
+            } else if refusal.is_other_cluster() {
                 self.stray.on_call(cx, hello);
             }
             cx.warn_once(&refusal);
@@ -124,8 +124,12 @@ impl Handshakes {
             bootstrap.on_own_addr(cx, dialed);
             return;
         }
-        if let Some(addr) = dialed.filter(|_| refusal.code == CODE_OTHER_CLUSTER) {
-            self.stray.on_refused(cx, &bootstrap.seeds, &addr, &refusal.text);
+        if let Some(addr) = dialed {
+            if refusal.is_other_cluster() {
+                self.stray.on_refused(cx, &bootstrap.seeds, &addr, &refusal.code);
+            } else if refusal.code == CODE_OTHER_PROTOCOL {
+                bootstrap.seeds.on_other_protocol(addr);
+            }
         }
         if refusal.code != CODE_IDENTITY_CLONED {
             cx.warn_once(&refusal);

@@ -139,6 +139,7 @@ impl Joins {
             objection.or_else(|| join_objection(layout, &newcomer.role, newcomer.options.replace));
         let verdict = match objection.or_else(|| self.objection(layout, id, newcomer)) {
             Some(refusal) => Err(refusal),
+            None if layout.needs_upgrade() => Ok(Some(view.describe_upgrade())),
             None if newcomer.options.replace => view.judge_replacement(layout, &newcomer.role.name),
             None => Ok(None),
         };

@@ -16,5 +16,4 @@ pub(super) mod round_trips;
 pub(super) mod secret;
 pub(super) mod site_checks;
 pub(super) mod stray;
-pub(super) mod versions;
 pub(super) mod witnesses;

@@ -6,9 +6,8 @@
 //! crash at any point of the recovery loses neither the operator's word nor a witness's.
 
 use super::gossip::Gossip;
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::{Context, LayoutRingExt};
+use crate::cluster::Context;
 use crate::hash::PartitionId;
 use crate::time::Mono;
 
@@ -37,7 +36,7 @@ pub(crate) struct ForkWatch {
 impl ForkWatch {
     /// Whether a further member has done so.
     pub(crate) fn take_recheck(&mut self, cx: &Context, gossip: &Gossip) -> bool {
-        let is_due = cx.now.mono >= self.next_look && cx.supports(Capability::ContentCheck);
+        let is_due = cx.now.mono >= self.next_look;
         let Some(layout) = cx.chain.layout().filter(|_| is_due) else { return false };
         self.next_look = cx.now.mono.plus_ms(WATCH_MS);
         let has_rebuilt = |&node: &NodeId| {

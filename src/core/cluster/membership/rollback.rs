@@ -44,11 +44,11 @@ use super::{clearance, identity};
 use crate::bounds::Bound;
 use crate::causality::NodeId;
 use crate::cluster::layout::paxos::Proposal;
-use crate::cluster::message::{CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST, NodePosition, WalPosition};
-use crate::cluster::{Context, Message, Refusal, RollbackStatus};
+use crate::cluster::message::{CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST};
+use crate::cluster::{Context, Message, NodePosition, Refusal, RollbackStatus, WalPosition};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::time::Mono;
 
 /// How many epochs to skip when it is unknown which ones were used. The first peer to answer may
@@ -71,7 +71,7 @@ pub(crate) struct RebuildState {
     /// The node has lost its Paxos promises and may not vote.
     pub(crate) has_no_vote: bool,
     /// The fingerprint of the last corruption that has cost the node its vote. It follows the other
-    /// fields in their record, where earlier releases ignore it.
+    /// fields in their record, if there is one.
     #[serde(skip)]
     pub(crate) corruption: Option<u64>,
 }
@@ -112,6 +112,8 @@ pub(crate) struct RollbackDetector {
     /// This node is the only member, and one of its seeds has not answered.
     awaits_seed: bool,
     answered: BTreeSet<NodeId>,
+    /// The members that cannot answer, because they speak another peer protocol.
+    incompatible: BTreeSet<NodeId>,
     witnesses: Witnesses,
     /// The furthest position that any peer remembered for this node.
     remembered: NodePosition,
@@ -167,6 +169,7 @@ impl RollbackDetector {
             is_catching_up: false,
             awaits_seed: false,
             answered: BTreeSet::new(),
+            incompatible: BTreeSet::new(),
             witnesses,
             remembered: NodePosition::default(),
             stored: peers.clone(),
@@ -192,7 +195,7 @@ impl RollbackDetector {
 
     /// Makes the running check end in a rebuild, or else that of the next start.
     pub(crate) fn set_restored(&mut self, restored: Restored) {
-        if planted(ExtraBug::RestoredFlagIgnored) {
+        if planted(Bug::RestoredFlagIgnored) {
             return;
         }
         (self.restored, self.must_rebuild) = (self.restored.max(Some(restored)), true);
@@ -222,7 +225,7 @@ impl RollbackDetector {
     }
 
     fn report_too_late(&mut self, cx: &mut Context) {
-        if planted(ExtraBug::LateRollbackUnreported) {
+        if planted(Bug::LateRollbackUnreported) {
             return;
         }
         self.restored = Some(Restored::TooLate);
@@ -246,7 +249,7 @@ impl RollbackDetector {
     /// The WAL has lost unknown records, which may have been promises. Corrupt bytes stay in their
     /// file, so the vote is recovered only once for each `fingerprint`.
     pub(crate) fn on_unnamed_loss(&mut self, fingerprint: Option<u64>) {
-        if planted(ExtraBug::CorruptPromiseForgotten) {
+        if planted(Bug::CorruptPromiseForgotten) {
             return;
         }
         if fingerprint.is_none() || fingerprint != self.rebuild.corruption {
@@ -404,6 +407,14 @@ impl RollbackDetector {
         self.report_to(cx, from);
     }
 
+    /// Stops waiting for a member that speaks another peer protocol. When nodes restart in turn,
+    /// the one that completes a majority would otherwise hold up service until the timeout.
+    pub(crate) fn on_other_protocol(&mut self, cx: &mut Context, node: NodeId) {
+        if self.is_checking() && self.incompatible.insert(node) {
+            self.check(cx);
+        }
+    }
+
     /// Records that the WAL is durable up to this record number.
     pub(crate) fn on_stored(&mut self, records: u64) {
         self.current.records = self.current.records.max(records);
@@ -522,9 +533,12 @@ impl RollbackDetector {
         if self.has_found_loss || self.must_rebuild {
             return silent.next().is_none() && !self.awaits_seed;
         }
+        // A node that nobody has answered waits for the timeout, which gives it a new epoch.
+        let mut heard = self.answered.clone();
+        heard.extend(self.incompatible.iter().filter(|_| !self.answered.is_empty()));
         silent.all(|&node| cx.links.peer(node).is_none())
             && !self.awaits_seed
-            && clearance::is_cleared(layout, cx.me, &self.answered)
+            && clearance::is_cleared(layout, cx.me, &heard)
     }
 
     fn end_check(&mut self, cx: &mut Context) {

@@ -31,7 +31,6 @@ use thiserror::Error;
 
 use crate::causality::NodeId;
 use crate::cluster::{ClusterId, Hello};
-use crate::encoding::Hex;
 
 /// Bytes of a secret, of a nonce, and of a proof.
 pub const SECRET_BYTES: usize = 32;
@@ -146,21 +145,12 @@ impl Secret {
 
     /// Parses 64 hexadecimal digits, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Option<Self> {
-        let digits = text.trim().as_bytes();
-        let mut bytes = [0; SECRET_BYTES];
-        if digits.len() != 2 * SECRET_BYTES || !digits.is_ascii() {
-            return None;
-        }
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            let digit = |index: usize| char::from(pair[index]).to_digit(16);
-            *byte = u8::try_from(digit(0)? * 16 + digit(1)?).expect("two digits fit a byte");
-        }
-        Some(Self(bytes))
+        hex::FromHex::from_hex(text.trim()).ok().map(Self)
     }
 
     /// Formats the secret as 64 hexadecimal digits.
     pub fn to_hex(&self) -> String {
-        Hex(&self.0).to_string()
+        hex::encode(self.0)
     }
 
     fn key(&self) -> hmac::Key {
@@ -260,11 +250,6 @@ impl Exchange {
         }
     }
 
-    #[doc(hidden)]
-    pub fn hear(&mut self, message: AuthMessage) -> Result<Next, AuthError> {
-        self.receive(message)
-    }
-
     /// The dialler proves itself.
     fn open(&mut self, theirs: Nonce) -> Result<Next, AuthError> {
         self.check_fresh(theirs)?;
@@ -313,11 +298,6 @@ impl Claim {
     /// Whether a hello matches this claim. An unjoined node may have joined a cluster in between.
     pub fn matches(&self, hello: &Hello) -> bool {
         hello.node == self.node && (self.cluster.is_none() || self.cluster == hello.cluster)
-    }
-
-    #[doc(hidden)]
-    pub fn is_of(&self, hello: &Hello) -> bool {
-        self.matches(hello)
     }
 }
 

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::{Capability, Mode};
+use crate::api::Mode;
 use crate::causality::NodeId;
 use crate::cluster::message::{CODE_BAD_SITE, CODE_SITE_DIFFERS};
-use crate::cluster::ring::{CODE_CHANGE_RUNNING, CODE_NOT_UPGRADED};
-use crate::cluster::{
-    Context, Layout, LayoutExt, LayoutSitesExt, Refusal, Role, RoleExt, SITE_DEFAULT,
-};
+use crate::cluster::ring::CODE_CHANGE_RUNNING;
+use crate::cluster::{Context, Layout, Refusal, Role, SITE_DEFAULT};
 use crate::limits::{REPLICA_SET_MAX, SITES_MAX};
 
 const NEEDS_MASTERLESS: &str = "sites exist only in masterless mode; start without --site";
@@ -31,17 +29,11 @@ pub(crate) fn check_own_site(cx: &mut Context) {
 pub(crate) fn bootstrap_conflict(cx: &Context, nodes: &BTreeSet<NodeId>) -> Option<String> {
     let site = |node| cx.links.peer(node).map_or(cx.settings.site(), |peer| peer.hello.site());
     let sites: BTreeSet<&str> = nodes.iter().map(|&node| site(node)).collect();
-    let levels = nodes.iter().filter_map(|&node| cx.highest_level_of(node));
     let (count, replicas) = (sites.len(), cx.settings.replicas);
     if sites.iter().all(|&site| site == SITE_DEFAULT) {
         None
     } else if cx.options.mode == Some(Mode::PrimarySecondary) {
         Some(format!("cannot bootstrap: {NEEDS_MASTERLESS}"))
-    } else if !Capability::Sites.exists_at(levels.fold(cx.options.bootstrap_level, u32::min)) {
-        Some(String::from(
-            "cannot bootstrap: sites need feature level 3; run this release on every node, or \
-             start all of them without --site",
-        ))
     } else {
         (count * usize::from(replicas) > usize::from(REPLICA_SET_MAX)).then(|| {
             format!(
@@ -52,22 +44,10 @@ pub(crate) fn bootstrap_conflict(cx: &Context, nodes: &BTreeSet<NodeId>) -> Opti
     }
 }
 
-/// The refusal of a node with a site by a cluster below feature level 3.
-pub(crate) fn sites_need_upgrade(site: &str) -> Refusal {
-    let text = format!(
-        "this node is in site {site}, and sites need feature level 3; run this release on every \
-         member and then `peerage cluster upgrade`, or start this node without --site"
-    );
-    Refusal::new(CODE_NOT_UPGRADED, text)
-}
-
 /// Why a node may not join in its site. With `replaces`, the node replaces the member with the same
 /// name.
 pub(crate) fn join_objection(layout: &Layout, role: &Role, replaces: bool) -> Option<Refusal> {
     let (name, site) = (&role.name, role.site());
-    if site != SITE_DEFAULT && !layout.supports(Capability::Sites) {
-        return Some(sites_need_upgrade(site));
-    }
     if site != SITE_DEFAULT && layout.mode() == Mode::PrimarySecondary {
         return Some(Refusal::new(CODE_BAD_SITE, NEEDS_MASTERLESS));
     }

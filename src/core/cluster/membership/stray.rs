@@ -6,8 +6,7 @@
 //!
 //! * the other cluster misses a member with its name or address, or
 //! * one of its own seeds belongs to another cluster that is in use, or
-//! * it is empty, and a seed or two callers belong to another cluster. Only this rule works with
-//!   peers up to 0.1.4, whose refusals say no more than that the clusters differ.
+//! * it is empty, and a seed or two callers belong to another cluster.
 //!
 //! A stray is unready until it restarts. It does not exit, because a supervisor would start it
 //! again, and every start looks healthy until the first call.
@@ -19,9 +18,10 @@ use std::collections::BTreeMap;
 
 use crate::causality::NodeId;
 use crate::cluster::bootstrap::seeds::Seeds;
-use crate::cluster::message::CODE_OTHER_CLUSTER;
+use crate::cluster::message::{
+    CODE_OTHER_CLUSTER, CODE_OTHER_CLUSTER_IN_USE, CODE_OTHER_CLUSTER_MISSES_NODE,
+};
 use crate::cluster::{ClusterId, Context, Hello, Refusal, Role};
-use crate::legacy::stray::Evidence;
 use crate::time::Mono;
 
 /// Time after which a caller is forgotten, and so may be dialled again, in milliseconds.
@@ -78,30 +78,34 @@ impl StrayDetector {
     pub(crate) fn admit(&self, cx: &Context, hello: &Hello) -> Result<(), Refusal> {
         let Some(mine) = cx.chain.layout().map(|layout| layout.cluster) else { return Ok(()) };
         let name = cx.name();
-        let text = match (hello.cluster, &self.verdict) {
-            (Some(theirs), _) if theirs != mine => format!(
-                "{name} belongs to cluster {mine}, but {} to cluster {theirs}. Clusters never \
-                 merge, and each keeps its data. To move a node, start it with a new --data-dir \
-                 and a --seed, and with --replace if it was a member there{}",
-                hello.name,
-                self.evidence(cx, hello).map_or("", Evidence::encode)
-            ),
-            (None, Some(Verdict { member_addr, .. })) => {
-                format!("{name} has formed a cluster by mistake; use --seed {member_addr}")
+        match (hello.cluster, &self.verdict) {
+            (Some(theirs), _) if theirs != mine => {
+                let text = format!(
+                    "{name} belongs to cluster {mine}, but {} to cluster {theirs}. Clusters never \
+                     merge, and each keeps its data. To move a node, start it with a new \
+                     --data-dir and a --seed, and with --replace if it was a member there",
+                    hello.name
+                );
+                Err(Refusal::new(self.refusal_code(cx, hello), text))
             }
-            (Some(_), _) | (None, None) => return Ok(()),
-        };
-        Err(Refusal::new(CODE_OTHER_CLUSTER, text))
+            (None, Some(Verdict { member_addr, .. })) => {
+                let text =
+                    format!("{name} has formed a cluster by mistake; use --seed {member_addr}");
+                Err(Refusal::new(CODE_OTHER_CLUSTER, text))
+            }
+            (Some(_), _) | (None, None) => Ok(()),
+        }
     }
 
-    fn evidence(&self, cx: &Context, hello: &Hello) -> Option<Evidence> {
+    /// The code that says what this cluster knows that may prove the sender of `hello` a stray.
+    fn refusal_code(&self, cx: &Context, hello: &Hello) -> &'static str {
         let has_fellows = cx.member_count() > 1;
         if has_fellows && misses(cx, hello) {
-            Some(Evidence::MissesNode)
+            CODE_OTHER_CLUSTER_MISSES_NODE
         } else if has_fellows || !self.is_empty && self.verdict.is_none() {
-            Some(Evidence::InUse)
+            CODE_OTHER_CLUSTER_IN_USE
         } else {
-            None
+            CODE_OTHER_CLUSTER
         }
     }
 
@@ -117,16 +121,15 @@ impl StrayDetector {
     }
 
     /// Handles the refusal by a member of another cluster, which this node dialled at `addr`.
-    pub(crate) fn on_refused(&mut self, cx: &mut Context, seeds: &Seeds, addr: &str, text: &str) {
+    pub(crate) fn on_refused(&mut self, cx: &mut Context, seeds: &Seeds, addr: &str, code: &str) {
         let cluster = self.callers.get_mut(addr).map(|caller| {
             (caller.has_answered, cx.changed) = (true, true);
             caller.cluster
         });
         let callers = self.callers.values().filter(|caller| Some(caller.cluster) == cluster);
         let is_seed = seeds.addrs(cx).any(|seed| seed == addr);
-        let evidence = Evidence::decode(text);
-        let is_evident = evidence == Some(Evidence::MissesNode)
-            || is_seed && evidence == Some(Evidence::InUse)
+        let is_evident = code == CODE_OTHER_CLUSTER_MISSES_NODE
+            || is_seed && code == CODE_OTHER_CLUSTER_IN_USE
             || self.is_empty && (is_seed || callers.count() > 1);
         if is_evident && self.may_become_stray(cx) {
             let is_new =

@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use crate::causality::NodeId;
-use crate::cluster::message::{NodePosition, WalPosition};
-use crate::cluster::{Context, Message};
+use crate::cluster::{Context, Message, NodePosition, WalPosition};
 use crate::seq::Seq;
 
 /// For each member whose answer is outstanding, the furthest position that it may rightly know.

@@ -7,10 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 
-/// The cluster's feature level is too low: ring changes need level 2, and sites level 3.
-pub const CODE_NOT_UPGRADED: &str = "not_upgraded";
-/// A member runs a version without the newest feature level, or cannot be asked for its version.
-pub const CODE_OLD_MEMBER: &str = "old_member";
 /// Another change is running or queued.
 pub const CODE_CHANGE_RUNNING: &str = "change_running";
 /// No member has that name.
@@ -41,13 +37,7 @@ pub const CODE_UNDECIDED: &str = "undecided";
 /// node asks for it when it joins ([`Options::replace`](crate::cluster::Options)).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Command {
-    /// Raises the feature level to the newest.
-    Upgrade {
-        /// Members whose version is not checked, because they are gone for good.
-        without: Vec<String>,
-    },
     /// Gives a member that owns nothing its share of the data.
     Add(String),
     /// Moves the data of a member, living or dead, to the others and then removes it.
@@ -76,7 +66,6 @@ pub enum Command {
 
 /// What a command does.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Plan {
     /// One sentence for people.
     pub summary: String,
@@ -105,7 +94,6 @@ pub struct Plan {
 
 /// What a command does to one site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SitePlan {
     /// The site's name.
     pub name: String,
@@ -117,7 +105,6 @@ pub struct SitePlan {
 
 /// What a command does to one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MemberPlan {
     /// The member's name.
     pub name: String,
@@ -136,10 +123,7 @@ pub struct MemberPlan {
 
 /// The ring as one member sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Status {
-    /// The feature level of the cluster.
-    pub feature_level: u32,
     /// The replication factor that was asked for.
     pub replicas: u8,
     /// The fewest complete copies that any key has on members that can be reached.
@@ -175,7 +159,6 @@ pub struct Status {
 
 /// One site's part in the ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SiteStatus {
     /// The site's name.
     pub name: String,
@@ -197,7 +180,6 @@ pub struct SiteStatus {
 
 /// The progress of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ChangeStatus {
     /// What the change does, such as "n4 joins, n2 leaves".
     pub what: String,
@@ -211,7 +193,6 @@ pub struct ChangeStatus {
 
 /// One member's part in the ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MemberStatus {
     /// The member's name.
     pub name: String,

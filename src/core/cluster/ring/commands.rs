@@ -6,15 +6,12 @@ use std::collections::BTreeSet;
 use super::state::{Departure, Stage, meets_every_majority};
 use super::{
     CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
-    CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
-    CODE_UNKNOWN_MEMBER, Command, MemberPlan, Plan, RingView, SitePlan,
+    CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_UNKNOWN_MEMBER, Command, MemberPlan,
+    Plan, RingView, SitePlan,
 };
-use crate::api::{Capability, Mode};
+use crate::api::Mode;
 use crate::causality::NodeId;
-use crate::cluster::{
-    LEVEL_MAX, Layout, LayoutAdviceExt, LayoutExt, LayoutRingExt, LayoutSitesExt, Owners, Refusal,
-    RoleExt, SiteId,
-};
+use crate::cluster::{Layout, Owners, Refusal, SiteId};
 use crate::limits::REPLICAS_MAX;
 use crate::ordering::OrderBy;
 
@@ -38,12 +35,14 @@ impl RingView<'_> {
             return Err(Refusal::new(CODE_NO_CLUSTER, text));
         };
         let now = &*link.layout;
-        if !now.supports(Capability::RingChanges) && !matches!(command, Command::Upgrade { .. }) {
-            return Err(not_upgraded());
+        let is_forced =
+            matches!(command, Command::ForceRemove(_) | Command::RemoveSite { force: true, .. });
+        if now.needs_upgrade() && !is_forced {
+            self.check_majority(now)?;
+            return Err(Refusal::new(CODE_NO_CLUSTER, self.describe_upgrade()));
         }
         let mut next = now.successor();
         let mut plan = match command {
-            Command::Upgrade { without } => self.upgrade(&mut next, without),
             Command::Add(name) => self.add(&mut next, name),
             Command::Remove(name) => self.remove(&mut next, name),
             Command::SetReplicas(replicas) => set_replicas(&mut next, *replicas),
@@ -55,8 +54,6 @@ impl RingView<'_> {
             Command::RemoveSite { site, force: false } => self.remove_site(&mut next, site),
             Command::RemoveSite { site, force: true } => self.force_remove_site(&mut next, site),
         }?;
-        let is_forced =
-            matches!(command, Command::ForceRemove(_) | Command::RemoveSite { force: true, .. });
         let mut forced_voters = None;
         match self.check_majority(now) {
             Err(_) if is_forced => {
@@ -73,38 +70,6 @@ impl RingView<'_> {
         self.describe(now, &next, &after, &mut plan);
         self.check_room(command, &next, &after, &mut plan)?;
         Ok(Prepared { layout: next, plan, forced_voters })
-    }
-
-    fn upgrade(&self, next: &mut Layout, without: &[String]) -> Result<Plan, Refusal> {
-        let excepted = without.iter().map(|name| member(next, name));
-        let excepted = excepted.collect::<Result<BTreeSet<_>, _>>()?;
-        if next.feature_level == LEVEL_MAX {
-            return Ok(noop(format!("the cluster is at feature level {}", next.feature_level)));
-        }
-        for (&node, role) in &next.roles {
-            let name = &role.name;
-            let text = match self.cx.highest_level_of(node) {
-                Some(..LEVEL_MAX) => format!(
-                    "{name} runs an earlier release; restart it with this one, then run the \
-                     command again"
-                ),
-                None if !excepted.contains(&node) => format!(
-                    "{name} cannot be reached, so its version is unknown; start it, or run \
-                     `peerage cluster upgrade --without {name}` if it is gone for good"
-                ),
-                Some(_) | None => continue,
-            };
-            return Err(Refusal::new(CODE_OLD_MEMBER, text));
-        }
-        let had_fixed_ring = !next.supports(Capability::RingChanges);
-        next.upgrade(self.cx.now.unix_ms);
-        let mut plan = summary(format!("raise the feature level to {}", next.feature_level));
-        plan.warnings.push("earlier releases cannot run on this cluster afterwards".into());
-        for role in next.roles.values().filter(|role| had_fixed_ring && role.capacity == 0) {
-            let name = &role.name;
-            plan.warnings.push(format!("{name} owns nothing until `peerage cluster add {name}`"));
-        }
-        Ok(plan)
     }
 
     fn add(&self, next: &mut Layout, name: &str) -> Result<Plan, Refusal> {
@@ -263,7 +228,7 @@ impl RingView<'_> {
     }
 
     /// Refuses what too few voters could decide.
-    pub(super) fn check_majority(&self, layout: &Layout) -> Result<(), Refusal> {
+    pub(in crate::cluster) fn check_majority(&self, layout: &Layout) -> Result<(), Refusal> {
         if layout.has_majority(|node| self.cx.is_up(node)) {
             return Ok(());
         }
@@ -271,18 +236,18 @@ impl RingView<'_> {
             layout.voters.iter().copied().filter(|&n| !self.cx.is_up(n)).collect();
         let (voters, needed) = (layout.voters.len(), layout.voters.len() / 2 + 1);
         let names: Vec<&str> = down.iter().map(|node| layout.roles[node].name.as_str()).collect();
-        let mut text = format!(
-            "{needed} of the {voters} voters must agree, and {} cannot be reached; bring them back",
+        let remedy =
+            if layout.needs_upgrade() { "start them with this version" } else { "bring them back" };
+        let is_one_site = down.iter().all(|&node| layout.same_site(node, down[0]));
+        let command = match self.dead_site_of(layout, down[0]).filter(|_| is_one_site) {
+            Some(site) => format!("peerage cluster remove-site {site} --force"),
+            None => format!("peerage cluster force-remove {}", names.join(" ")),
+        };
+        let text = format!(
+            "{needed} of the {voters} voters must agree, and {} cannot be reached; {remedy}, or \
+             run `{command}` if they are gone for good",
             names.join(", ")
         );
-        if layout.supports(Capability::RingChanges) {
-            let is_one_site = down.iter().all(|&node| layout.same_site(node, down[0]));
-            let command = match self.dead_site_of(layout, down[0]).filter(|_| is_one_site) {
-                Some(site) => format!("peerage cluster remove-site {site} --force"),
-                None => format!("peerage cluster force-remove {}", names.join(" ")),
-            };
-            text = format!("{text}, or run `{command}` if they are gone for good");
-        }
         Err(Refusal::new(CODE_NO_MAJORITY, text))
     }
 
@@ -290,14 +255,9 @@ impl RingView<'_> {
     /// may have told any one of them of a later layout.
     fn survivors(&self, now: &Layout, next: &Layout) -> Result<BTreeSet<NodeId>, Refusal> {
         let is_alive = |&node: &NodeId| self.cx.is_up(node) || !now.is_given_up(node);
-        let mut survivors: BTreeSet<NodeId> = next.roles.keys().copied().filter(is_alive).collect();
+        let survivors: BTreeSet<NodeId> = next.roles.keys().copied().filter(is_alive).collect();
         let silent = now.names(survivors.iter().filter(|&&node| !self.cx.is_up(node)));
         if silent.is_empty() {
-            // A node of an earlier release answers ballots only if it is a voter.
-            survivors.retain(|&node| {
-                now.voters.contains(&node)
-                    || self.cx.node_supports(node, Capability::NonVoterBallots) == Some(true)
-            });
             return Ok(survivors);
         }
         let text = format!(
@@ -390,7 +350,7 @@ pub(super) fn check_factor(layout: &Layout, replicas: u8) -> Result<(), Refusal>
 /// Refuses replica sets of this size if the policy of a bucket needs larger ones.
 pub(super) fn check_policies(layout: &Layout, replicas: u8) -> Result<(), Refusal> {
     for (name, bucket) in layout.buckets.by_name() {
-        let most = bucket.policy.numbers().into_iter().flatten().max();
+        let most = bucket.policy.r.max(bucket.policy.w);
         if let Some(needed) = most.filter(|&needed| needed > replicas) {
             let text = format!(
                 "bucket {name} asks for {needed} replicas; lower its r and w with `peerage \
@@ -440,14 +400,6 @@ pub(super) fn member(layout: &Layout, name: &str) -> Result<NodeId, Refusal> {
         let text = format!("no member is named {name}; the members are {members}");
         Refusal::new(CODE_UNKNOWN_MEMBER, text)
     })
-}
-
-pub(super) fn not_upgraded() -> Refusal {
-    Refusal::new(
-        CODE_NOT_UPGRADED,
-        "this cluster still has the format of the previous release, whose ring is fixed; run this \
-         release on every node, then `peerage cluster upgrade`",
-    )
 }
 
 pub(super) fn summary(summary: String) -> Plan {

@@ -12,10 +12,9 @@ use super::{
     CODE_CANNOT_CANCEL, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_UNDECIDED, Command, Plan, Report,
     RingView, ShardReport,
 };
-use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::layout::consensus::Consensus;
-use crate::cluster::{Context, Layout, LayoutRingExt, Refusal};
+use crate::cluster::{Context, Layout, Refusal};
 use crate::time::Mono;
 
 /// Time between two checks whether the next link is due, in milliseconds.
@@ -109,11 +108,6 @@ impl Driver {
         (self.shards.len() == usize::from(shards)).then(|| Report::sum(self.shards.values()))?
     }
 
-    /// Whether some shard has not reported since the upgrade from feature level 1.
-    pub(crate) fn awaits_upgraded_reports(&self, cx: &Context) -> bool {
-        cx.supports(Capability::RingReports) && self.shards.values().any(|shard| shard.is_unchecked)
-    }
-
     pub(crate) fn deadline(&self, cx: &Context) -> Option<Mono> {
         let is_changing = cx.chain.newest().is_some_and(|link| link.layout.is_changing());
         let has_work = is_changing && cx.refused.is_none() || !self.commands.is_empty();
@@ -157,7 +151,7 @@ impl Driver {
 
     fn due_link(&mut self, view: &RingView<'_>, may_propose: bool) -> Option<Layout> {
         let cx = view.cx;
-        let layout = cx.chain.layout()?;
+        let layout = cx.chain.layout().filter(|layout| !layout.needs_upgrade())?;
         let is_running = layout.stage().is_some();
         let is_due = if is_running {
             layout.awaited(|node| view.report_of(node)).is_empty()
@@ -206,7 +200,7 @@ impl Submitted {
         let verdict = view.prepare(&self.command);
         let may_settle = !is_settled && view.may_settle();
         match verdict {
-            // This node or a peer is starting.
+            // This node or a peer is starting, or the upgrade is about to be decided.
             Err(refusal)
                 if refusal.code == CODE_NO_CLUSTER && cx.chain.lists(cx.me) && !is_late =>
             {

@@ -11,11 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::meets_every_majority;
 use super::{Plan, RingView};
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, SiteId};
+use crate::cluster::{Layout, SiteId};
 use crate::hash::PartitionId;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 impl RingView<'_> {
     /// Fills in the partitions that are lost or at risk without the `named` members.
@@ -38,7 +37,7 @@ impl RingView<'_> {
                 loses_majority(&layout.in_site(set, site), layout.site_replicas(site))
             };
             let mut by_site = layout.has_sites();
-            if planted(ExtraBug::SiteLossNotCounted) {
+            if planted(Bug::SiteLossNotCounted) {
                 by_site = false;
             }
             let sites: Vec<SiteId> =
@@ -107,7 +106,7 @@ impl Layout {
                 [first, .., last] => format!("{}-{}", first.0, last.0),
                 _ => run[0].0.to_string(),
             });
-        let may_span = self.partitions > 1 && self.supports(Capability::SpanningTransactions);
+        let may_span = self.partitions > 1;
         (may_span && !partitions.is_empty()).then(|| runs.collect::<Vec<_>>().join(", "))
     }
 }

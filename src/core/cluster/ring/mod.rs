@@ -67,7 +67,7 @@
 //! # Full nodes
 //!
 //! A join asks the old members to store no values. They receive no partition
-//! (`layout/placement.rs`), and from feature level 5 on nobody waits for them to catch up
+//! (`layout/placement.rs`), and nobody waits for them to catch up
 //! (`shard/replication/ring/coverage.rs`). Other changes do fill them, which `room.rs` checks.
 //!
 //! An old owner deletes nothing before the change settles. In the joint stage its copy serves
@@ -86,8 +86,7 @@
 //! the sets up again. Without a majority of the voters, every surviving member must agree, because
 //! any of them may know of a later layout. After a forced removal, an acknowledged write may be on
 //! a single survivor. So a new owner copies from enough survivors to meet every majority of the
-//! former set. From feature level 4, if too few nodes are left to fill a set, its survivors also
-//! copy from one another.
+//! former set. If too few nodes are left to fill a set, its survivors also copy from one another.
 //!
 //! # Sites
 //!
@@ -120,17 +119,15 @@ mod view;
 
 pub use api::{
     CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
-    CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NO_ROOM, CODE_NOT_UPGRADED,
-    CODE_OLD_MEMBER, CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, CODE_UNKNOWN_SITE, ChangeStatus, Command,
-    MemberPlan, MemberStatus, Plan, SitePlan, SiteStatus, Status,
+    CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NO_ROOM, CODE_UNDECIDED,
+    CODE_UNKNOWN_MEMBER, CODE_UNKNOWN_SITE, ChangeStatus, Command, MemberPlan, MemberStatus, Plan,
+    SitePlan, SiteStatus, Status,
 };
 pub(super) use driver::{Driver, NextLink, Purpose};
 pub use replace::JoinOptions;
-pub(super) use replace::join_request;
 pub(crate) use report::{Lag, Obstacle};
 pub use report::{Report, ShardReport};
 pub use room::{Footprint, Room};
-pub use site_commands::LayoutAdviceExt;
-pub use state::{LayoutRingExt, Stage};
+pub use state::Stage;
 pub(crate) use state::{RingState, meets_every_majority};
 pub(super) use view::RingView;

@@ -2,44 +2,29 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::commands::{check_copies, member, not_upgraded};
+use super::commands::{check_copies, member};
 use super::state::Departure;
 use super::{CODE_MEMBER_ALIVE, CODE_UNKNOWN_MEMBER, RingView};
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::membership::site_checks::sites_need_upgrade;
-use crate::cluster::{
-    Context, Health, Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Message, Refusal, Role,
-    SITE_DEFAULT,
-};
+use crate::cluster::{Health, Layout, Options, Refusal, Role};
 
-/// How a node wants to join. See [`Options`](crate::cluster::Options).
+/// How a node wants to join. See [`Options`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct JoinOptions {
     auto_join: bool,
     pub(in crate::cluster) replace: bool,
 }
 
-impl Default for JoinOptions {
-    fn default() -> Self {
-        Self { auto_join: true, replace: false }
+impl JoinOptions {
+    pub(in crate::cluster) fn of(options: &Options) -> Self {
+        Self { auto_join: options.auto_join, replace: options.replace }
     }
 }
 
-/// The request to join that this node sends to `member`.
-pub(crate) fn join_request(cx: &Context, member: NodeId) -> Result<Message, Refusal> {
-    let (auto_join, replace) = (cx.options.auto_join, cx.options.replace);
-    let options = JoinOptions { auto_join, replace };
-    let site = cx.settings.site();
-    // An earlier release would take the site for a part of the zone.
-    if site != SITE_DEFAULT && cx.node_supports(member, Capability::Sites) == Some(false) {
-        return Err(sites_need_upgrade(site));
-    }
-    match cx.node_supports(member, Capability::RingChanges) {
-        Some(false) if replace => Err(not_upgraded()),
-        Some(true) if options != JoinOptions::default() => Ok(Message::JoinAs(options)),
-        Some(_) | None => Ok(Message::JoinRequest),
+#[cfg(test)]
+impl Default for JoinOptions {
+    fn default() -> Self {
+        Self::of(&Options::default())
     }
 }
 
@@ -50,9 +35,6 @@ impl RingView<'_> {
         layout: &Layout,
         name: &str,
     ) -> Result<Option<String>, Refusal> {
-        if !layout.supports(Capability::RingChanges) {
-            return Err(not_upgraded());
-        }
         let old = member(layout, name).map_err(|Refusal { text, .. }| {
             let text = format!(
                 "{text}. Empty this data directory and give --node-id the dead member's name, or \
@@ -91,16 +73,11 @@ impl Layout {
         unix_ms: u64,
     ) {
         let old = member(self, &role.name).ok().filter(|_| options.replace);
-        if self.supports(Capability::RingChanges) {
-            role.capacity = 0;
-        }
+        role.capacity = 0;
         self.roles.insert(node, role);
         self.update_sites();
         let stores = self.wanted_replicas(self.site_of(node)) > 0;
-        if self.supports(Capability::RingChanges)
-            && stores
-            && (options.auto_join || options.replace)
-        {
+        if stores && (options.auto_join || options.replace) {
             self.extension.ring.joining.insert(node);
         }
         if let Some((old, role)) = old.and_then(|old| Some((old, self.roles.get_mut(&old)?))) {

@@ -8,16 +8,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Room;
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
+use crate::cluster::Layout;
 use crate::hash::PartitionId;
 use crate::limits::{NODES_MAX, PARTITIONS_MAX};
 
 /// A member's progress, as gossip carries it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "ReportForm", from = "ReportForm")]
-#[non_exhaustive]
 pub struct Report {
     /// The ring epoch that every shard of the member has reached.
     pub(super) epoch: u32,
@@ -29,7 +26,7 @@ pub struct Report {
     pub(super) leftover: u16,
     /// A bit for each partition that it is rebuilding; empty if there is none.
     rebuilding: Vec<u8>,
-    /// Sent from feature level 5 on.
+    /// What the member stores and has left, if its shell measures that.
     pub(in crate::cluster) room: Option<Room>,
     /// The members that lack writes of a partition of this one, which may be among them.
     pub(super) lagging: BTreeMap<NodeId, Lag>,
@@ -49,31 +46,7 @@ pub(crate) enum Lag {
     Unreachable,
 }
 
-/// The encoding of a report. Its fields are frozen, so later ones travel with the obstacle.
-#[derive(Serialize, Deserialize)]
-struct ReportForm {
-    epoch: u32,
-    pending: u16,
-    obstacle: ObstacleForm,
-    leftover: u16,
-    rebuilding: Vec<u8>,
-}
-
-#[derive(Serialize, Deserialize)]
-enum ObstacleForm {
-    None,
-    HoldsHints,
-    DiskFull,
-    MemoryFull,
-    Behind,
-    WithRoom(Obstacle, Room),
-    WithLagging(Obstacle, Option<Room>, BTreeMap<NodeId, Lag>),
-    WithRisk(Obstacle, Option<Room>, BTreeMap<NodeId, Lag>, Vec<PartitionId>),
-    Restored(Obstacle, Option<Room>, BTreeMap<NodeId, Lag>, Vec<PartitionId>),
-}
-
-/// What keeps a member from doing its part in a ring change or in its logs. The first two variants
-/// are encoded like the `bool` of feature level 2, and the next two are sent from level 3 on.
+/// What keeps a member from doing its part in a ring change or in its logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Obstacle {
     #[default]
@@ -83,8 +56,7 @@ pub(crate) enum Obstacle {
     HoldsHints,
     DiskFull,
     MemoryFull,
-    /// The member lacks writes that it missed, or cannot vote in some log. Sent only from level 4
-    /// on.
+    /// The member lacks writes that it missed, or cannot vote in some log.
     Behind,
 }
 
@@ -92,8 +64,6 @@ pub(crate) enum Obstacle {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardReport {
     pub(crate) shard: u16,
-    /// Whether the shard is at feature level 1, where it does not check that it has caught up.
-    pub(crate) is_unchecked: bool,
     pub(crate) epoch: u32,
     pub(crate) pending: u16,
     pub(crate) obstacle: Obstacle,
@@ -153,25 +123,11 @@ impl Report {
         }
     }
 
-    /// The report as every member of this layout can read it.
-    pub(in crate::cluster) fn readable_in(&self, layout: &Layout) -> Self {
-        let is_known = match self.obstacle {
-            Obstacle::None | Obstacle::HoldsHints => true,
-            Obstacle::DiskFull | Obstacle::MemoryFull => layout.supports(Capability::HealthReports),
-            Obstacle::Behind => layout.supports(Capability::LagReports),
-        };
-        let mut lagging = self.lagging.clone();
-        let may_send = layout.supports(Capability::LaggingReplicas);
-        lagging.retain(|_, lag| may_send && *lag != Lag::Unreachable);
-        let has_risks = layout.supports(Capability::RollbackReports);
-        Self {
-            lagging,
-            at_risk: if has_risks { self.at_risk.clone() } else { Vec::new() },
-            is_restored: self.is_restored && has_risks,
-            obstacle: if is_known { self.obstacle } else { Obstacle::None },
-            room: self.room.filter(|_| layout.supports(Capability::RoomReports)),
-            ..self.clone()
-        }
+    /// The report as it is sent, without the members that only this one may fail to reach.
+    pub(in crate::cluster) fn for_gossip(&self) -> Self {
+        let mut report = self.clone();
+        report.lagging.retain(|_, lag| *lag != Lag::Unreachable);
+        report
     }
 
     pub(super) fn is_rebuilding(&self, id: PartitionId) -> bool {
@@ -196,87 +152,5 @@ impl Report {
             && self.lagging.len() <= NODES_MAX
             && self.at_risk.len() <= usize::from(PARTITIONS_MAX)
             && self.at_risk.iter().all(|id| id.0 < PARTITIONS_MAX)
-    }
-}
-
-impl From<Report> for ReportForm {
-    fn from(report: Report) -> Self {
-        let Report {
-            epoch, pending, obstacle, leftover, rebuilding, room, lagging, at_risk, ..
-        } = report;
-        let obstacle = match (obstacle, room) {
-            _ if report.is_restored => ObstacleForm::Restored(obstacle, room, lagging, at_risk),
-            _ if !at_risk.is_empty() => ObstacleForm::WithRisk(obstacle, room, lagging, at_risk),
-            _ if !lagging.is_empty() => ObstacleForm::WithLagging(obstacle, room, lagging),
-            (_, Some(room)) => ObstacleForm::WithRoom(obstacle, room),
-            (Obstacle::None, None) => ObstacleForm::None,
-            (Obstacle::HoldsHints, None) => ObstacleForm::HoldsHints,
-            (Obstacle::DiskFull, None) => ObstacleForm::DiskFull,
-            (Obstacle::MemoryFull, None) => ObstacleForm::MemoryFull,
-            (Obstacle::Behind, None) => ObstacleForm::Behind,
-        };
-        Self { epoch, pending, obstacle, leftover, rebuilding }
-    }
-}
-
-impl From<ReportForm> for Report {
-    fn from(ReportForm { epoch, pending, obstacle, leftover, rebuilding }: ReportForm) -> Self {
-        let (mut lagging, mut at_risk) = (BTreeMap::new(), Vec::new());
-        let is_restored = matches!(obstacle, ObstacleForm::Restored(..));
-        let (obstacle, room) = match obstacle {
-            ObstacleForm::WithRisk(obstacle, room, members, partitions)
-            | ObstacleForm::Restored(obstacle, room, members, partitions) => {
-                (lagging, at_risk) = (members, partitions);
-                (obstacle, room)
-            }
-            ObstacleForm::WithLagging(obstacle, room, members) => {
-                lagging = members;
-                (obstacle, room)
-            }
-            ObstacleForm::WithRoom(obstacle, room) => (obstacle, Some(room)),
-            ObstacleForm::None => (Obstacle::None, None),
-            ObstacleForm::HoldsHints => (Obstacle::HoldsHints, None),
-            ObstacleForm::DiskFull => (Obstacle::DiskFull, None),
-            ObstacleForm::MemoryFull => (Obstacle::MemoryFull, None),
-            ObstacleForm::Behind => (Obstacle::Behind, None),
-        };
-        Self { epoch, pending, obstacle, leftover, rebuilding, room, lagging, at_risk, is_restored }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::{ClusterId, Role};
-
-    #[test]
-    fn below_level_3_a_report_has_the_encoding_of_the_second_release() {
-        let text = String::new;
-        let role = Role {
-            name: text(),
-            public_key: [0; 32],
-            zone: text(),
-            capacity: 1,
-            cluster_addr: text(),
-            client_addr: text(),
-        };
-        let layout = Layout::bootstrap(ClusterId([1; 16]), 1, 1, [(NodeId([1; 16]), role)].into());
-        let layout = layout.at_level(2);
-        for obstacle in [Obstacle::None, Obstacle::HoldsHints, Obstacle::DiskFull] {
-            let report = Report {
-                epoch: 300,
-                pending: 2,
-                obstacle,
-                leftover: 4,
-                rebuilding: vec![5],
-                room: Some(Room::default()),
-                lagging: [(NodeId([2; 16]), Lag::Repairing)].into(),
-                at_risk: vec![PartitionId(0)],
-                is_restored: true,
-            };
-            let bytes = postcard::to_extend(&report.readable_in(&layout), Vec::new()).unwrap();
-            let read: (u32, u16, bool, u16, Vec<u8>) = postcard::from_bytes(&bytes).unwrap();
-            assert_eq!(read, (300, 2, obstacle == Obstacle::HoldsHints, 4, vec![5]));
-        }
     }
 }

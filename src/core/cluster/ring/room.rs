@@ -1,15 +1,15 @@
 //! Whether the members have room for the partitions that a ring change gives them.
 //!
-//! From feature level 5 on, each member's report says what it stores and what it has left. The
-//! size of a partition is estimated from the averages of its holders. That is wrong for a single
-//! large partition, so an estimate for one member only causes a warning. A command is refused if a
-//! receiver is full already, or if the data exceeds the disks of all receivers together.
+//! Each member's report says what it stores and what it has left. The size of a partition is
+//! estimated from the averages of its holders. That is wrong for a single large partition, so an
+//! estimate for one member only causes a warning. A command is refused if a receiver is full
+//! already, or if the data exceeds the disks of all receivers together.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CODE_NO_ROOM, Command, LayoutRingExt, Plan, RingView, Stage};
+use super::{CODE_NO_ROOM, Command, Plan, RingView, Stage};
 use crate::causality::NodeId;
 use crate::cluster::{Layout, Owners, Refusal};
 use crate::hash::PartitionId;
@@ -77,7 +77,7 @@ impl RingView<'_> {
         }
         // Giving up a dead member must always be possible, and eviction makes its own room.
         let may_refuse = match command {
-            Command::Upgrade { .. } | Command::Cancel => return Ok(()),
+            Command::Cancel => return Ok(()),
             Command::ForceRemove(_) | Command::RemoveSite { .. } => false,
             Command::Remove(_) => !next.roles.keys().any(|&node| next.is_given_up(node)),
             Command::Add(_) | Command::SetReplicas(_) | Command::SetSiteReplicas { .. } => true,

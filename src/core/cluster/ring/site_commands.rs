@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use super::commands::{check_factor, check_idle, check_policies, noop, summary};
 use super::state::Departure;
 use super::{
-    CODE_BAD_REPLICAS, CODE_LAST_COPY, CODE_MEMBER_ALIVE, CODE_MEMBER_DOWN, CODE_NOT_UPGRADED,
-    CODE_UNKNOWN_SITE, Plan, RingView,
+    CODE_BAD_REPLICAS, CODE_LAST_COPY, CODE_MEMBER_ALIVE, CODE_MEMBER_DOWN, CODE_UNKNOWN_SITE,
+    Plan, RingView,
 };
-use crate::api::{Capability, Consistency};
+use crate::api::Consistency;
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Refusal, SiteId};
+use crate::cluster::{Layout, Refusal, SiteId};
 use crate::hash::BucketId;
 use crate::limits::{REPLICA_SET_MAX, REPLICAS_DEFAULT};
 
@@ -156,10 +156,9 @@ impl Layout {
     }
 }
 
-#[easy_ext::ext(LayoutAdviceExt)]
-pub impl Layout {
+impl Layout {
     /// What the operator must do before the members of a site store data; `None` if they can.
-    fn site_advice(&self, site: SiteId) -> Option<String> {
+    pub fn site_advice(&self, site: SiteId) -> Option<String> {
         let members = self.members_of(site);
         let staying = members.iter().filter(|&&node| !self.is_leaving(node)).count();
         let name = self.site_name(site);
@@ -174,10 +173,6 @@ pub impl Layout {
 }
 
 fn site(layout: &Layout, name: &str) -> Result<SiteId, Refusal> {
-    if !layout.supports(Capability::Sites) {
-        let text = "sites need feature level 3; run `peerage cluster upgrade` first";
-        return Err(Refusal::new(CODE_NOT_UPGRADED, text));
-    }
     layout.site_named(name).ok_or_else(|| {
         let text = format!(
             "no member is in a site named {name}; the sites are {}. A site exists once a node \
@@ -214,7 +209,7 @@ fn too_few_nodes(
 /// A cluster that gains a site keeps its default level, which then counts replicas of every site.
 fn default_level_advice(layout: &Layout) -> Option<String> {
     let policy = layout.buckets.policy_in_effect(BucketId::default());
-    let level = policy.consistency();
+    let level = policy.level;
     (!matches!(level, Consistency::Local | Consistency::One)).then(|| {
         format!(
             "the default level stays {}, so requests wait for other sites; to keep them within \

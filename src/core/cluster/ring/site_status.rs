@@ -2,7 +2,7 @@
 
 use super::{RingView, SiteStatus};
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutAdviceExt, LayoutSitesExt, SiteId};
+use crate::cluster::{Layout, SiteId};
 
 impl RingView<'_> {
     /// Every site; none in a cluster without sites. O(partitions * replicas * sites).

@@ -11,9 +11,7 @@ use super::tests::{node, settle};
 use super::{JoinOptions, Report};
 use crate::causality::NodeId;
 use crate::cluster::layout::sites::LOOKUPS;
-use crate::cluster::{
-    ClusterId, Layout, LayoutRingExt, LayoutSitesExt, Role, RoleExt, SiteId, qualified_zone,
-};
+use crate::cluster::{ClusterId, Layout, Role, SiteId, qualified_zone};
 use crate::fuzz::scaled;
 use crate::hash::PartitionId;
 use crate::limits::{REPLICA_SET_MAX, VOTERS_MAX};
@@ -32,7 +30,7 @@ fn cluster(random: &mut Xoshiro256PlusPlus, sizes: &[usize], replicas: u8) -> La
     for (site, &size) in SITES.into_iter().zip(sizes) {
         roles.extend((0..size).map(|number| node_in(random, site, number)));
     }
-    Layout::bootstrap(ClusterId(random.random()), 16, replicas, roles).at_level(3)
+    Layout::bootstrap(ClusterId(random.random()), 16, replicas, roles)
 }
 
 fn random_cluster(seed: u64) -> (Xoshiro256PlusPlus, Layout) {

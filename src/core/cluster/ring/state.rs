@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutExt, LayoutSitesExt, Owners, SITE_DEFAULT, SiteId};
+use crate::cluster::{Layout, Owners, SITE_DEFAULT, SiteId};
 use crate::hash::PartitionId;
 use crate::limits::{REPLICA_SET_MAX, REPLICAS_MAX};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 /// The state of ring changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,12 +30,12 @@ pub(crate) struct RingState {
     pub(super) replicas: Option<u8>,
     /// Whether a forced removal left replica sets short.
     pub(super) is_short: bool,
-    /// The default below level 3. The layout encodes it, after its sites.
+    /// `layout/encoding.rs` stores it apart from the other fields.
     #[serde(skip)]
     pub(in crate::cluster) sites: SiteChanges,
 }
 
-/// What feature level 3 adds to the state of ring changes, mostly for sites.
+/// The state of ring changes that concerns sites and forced removals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::cluster) struct SiteChanges {
     /// The site whose replication factor is to be set, unless that is `default`.
@@ -118,11 +117,6 @@ impl Layout {
         (!is_same).then_some(other)
     }
 
-    #[doc(hidden)]
-    pub fn joint_row(&self, partition: PartitionId) -> Option<&[NodeId]> {
-        self.joint_replica_set(partition)
-    }
-
     /// When a table last changed, in milliseconds since the Unix epoch; 0 if never.
     pub(crate) fn ring_changed_unix_ms(&self) -> u64 {
         self.extension.ring.changed_unix_ms
@@ -155,7 +149,7 @@ impl Layout {
         let mut may_miss = minority(target) < minority(old)
             || left_sites.clone().any(|site| site == self.site_of(node))
                 && local_minority(target) < local_minority(old);
-        if planted(ExtraBug::ShrunkSiteNotCopied) {
+        if planted(Bug::ShrunkSiteNotCopied) {
             may_miss = minority(target) < minority(old);
         }
         // Writes at `local` may be in no other site than one that leaves.
@@ -163,12 +157,8 @@ impl Layout {
             left_sites.any(|site| target.iter().all(|&owner| self.site_of(owner) != site));
         let has_source = || old.iter().any(|&other| other != node && !self.is_given_up(other));
         let stays_short = self.extension.ring.is_short && target.len() < usize::from(self.replicas);
-        let reconciles = self.is_reconciling() || stays_short && self.reconciles_short_sets();
+        let reconciles = self.is_reconciling() || stays_short && !self.has_sites();
         may_miss || loses_site || reconciles && has_source()
-    }
-
-    fn reconciles_short_sets(&self) -> bool {
-        self.supports(Capability::SurvivorReconciliation) && !self.has_sites()
     }
 
     /// How many replicas must promise a ballot of a partition's log, or be the sources of its copy:
@@ -224,12 +214,9 @@ impl Layout {
         let resize = self.resize().filter(|&(resized, _)| resized == site);
         resize.map_or_else(|| self.site_replicas(site), |(_, replicas)| replicas)
     }
-}
 
-#[easy_ext::ext(LayoutRingExt)]
-pub impl Layout {
     /// Every node that stores a partition: [`Layout::replica_set`], then the rest of the joint set.
-    fn holders(&self, partition: PartitionId) -> SmallVec<[NodeId; 4]> {
+    pub fn holders(&self, partition: PartitionId) -> SmallVec<[NodeId; 4]> {
         let Some(replica_set) = self.table.get(usize::from(partition.0)) else {
             return SmallVec::new();
         };
@@ -242,7 +229,7 @@ pub impl Layout {
     }
 
     /// Whether a node is among the [holders](Layout::holders) of a partition.
-    fn holds(&self, node: NodeId, partition: PartitionId) -> bool {
+    pub fn holds(&self, node: NodeId, partition: PartitionId) -> bool {
         self.table.get(usize::from(partition.0)).is_some_and(|replica_set| {
             replica_set.contains(&node)
                 || self.joint_replica_set(partition).is_some_and(|set| set.contains(&node))
@@ -250,27 +237,27 @@ pub impl Layout {
     }
 
     /// The stage of the running change.
-    fn stage(&self) -> Option<Stage> {
+    pub fn stage(&self) -> Option<Stage> {
         self.extension.ring.change.as_ref().map(|change| change.stage)
     }
 
     /// Whether the survivors of a forced removal have yet to copy from one another.
-    fn is_reconciling(&self) -> bool {
+    pub fn is_reconciling(&self) -> bool {
         self.extension.ring.sites.former_replicas.is_some()
     }
 
     /// Whether a member is being removed, or is queued for that.
-    fn is_leaving(&self, node: NodeId) -> bool {
+    pub fn is_leaving(&self, node: NodeId) -> bool {
         self.extension.ring.leaving.contains_key(&node)
     }
 
     /// Whether a member is being removed because it is dead.
-    fn is_given_up(&self, node: NodeId) -> bool {
+    pub fn is_given_up(&self, node: NodeId) -> bool {
         self.extension.ring.leaving.get(&node).is_some_and(|departure| departure.is_dead)
     }
 
     /// Whether a change is running or queued.
-    fn is_changing(&self) -> bool {
+    pub fn is_changing(&self) -> bool {
         let RingState { change, joining, leaving, replicas, is_short, .. } = &self.extension.ring;
         change.is_some()
             || !joining.is_empty()
@@ -289,10 +276,7 @@ impl RingState {
         if !self.joining.iter().chain(self.leaving.keys()).chain(successors).all(is_member) {
             return Err("a ring change names a node that is no member");
         }
-        if self.replicas.is_some()
-            && layout.supports(Capability::Sites)
-            && layout.resize().is_none()
-        {
+        if self.replicas.is_some() && layout.resize().is_none() {
             return Err("a ring change names a site that has no members");
         }
         let Some(change) = &self.change else {

@@ -4,19 +4,17 @@ use std::collections::BTreeSet;
 
 use super::state::Stage;
 use super::{ChangeStatus, MemberStatus, Obstacle, Report, RingView, Status};
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutAdviceExt, LayoutExt, LayoutRingExt, LayoutSitesExt, RoleExt};
+use crate::cluster::Layout;
 use crate::ordering::OrderBy;
-use crate::planted::{ExtraBug, planted};
 
 /// How long a member may take to report on a new phase before it is named, in milliseconds.
 const CONFIRM_MS: u64 = 10_000;
 
 impl RingView<'_> {
-    /// The ring as this node sees it; `None` before it is a member. O(partitions * members).
+    /// The ring as this node sees it; `None` before it is a member, and during an upgrade.
     pub(crate) fn status(&self) -> Option<Status> {
-        let layout = self.cx.chain.layout()?;
+        let layout = self.cx.chain.layout().filter(|layout| !layout.needs_upgrade())?;
         let complete = layout
             .partition_ids()
             .map(|id| self.copies(layout, id, layout.replica_set(id).iter().copied()));
@@ -24,12 +22,8 @@ impl RingView<'_> {
         let mut members: Vec<MemberStatus> =
             layout.roles.keys().map(|&node| self.member_status(layout, node)).collect();
         members.order_by(|one, other| one.name.cmp(&other.name));
-        // At feature level 1 the other members send no reports.
-        let reports = |node: NodeId| {
-            node == self.cx.me || layout.supports(Capability::RingReports) && self.cx.is_up(node)
-        };
         let is_whole = |report: &Report| report.is_complete(layout);
-        let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
+        let mut reporting = layout.roles.keys().copied().filter(|&node| self.cx.is_up(node));
         let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole))
             && !members.iter().any(|member| member.is_catching_up || member.is_being_repaired);
         let owners = members.iter().filter(|member| member.partitions > 0).count();
@@ -39,7 +33,6 @@ impl RingView<'_> {
             not_serving.extend(replicas.filter(|&(id, node)| !self.is_serving(node, id)));
         }
         Some(Status {
-            feature_level: layout.feature_level,
             replicas: layout.replicas,
             copies,
             zones,
@@ -50,7 +43,7 @@ impl RingView<'_> {
             undecided: None,
             shortages: self.running_shortages(layout),
             members,
-            is_settled: is_whole && !self.is_outdated(layout) && !layout.is_changing(),
+            is_settled: is_whole && !layout.is_changing(),
             sites: self.site_statuses(layout),
             not_serving,
         })
@@ -76,16 +69,6 @@ impl RingView<'_> {
         Some(format!("{what}; {outlook}"))
     }
 
-    /// Whether a member has a newer layout, in which this node may have more to catch up on.
-    fn is_outdated(&self, layout: &Layout) -> bool {
-        if planted(ExtraBug::SettledInOldLayout) {
-            return false;
-        }
-        self.cx.links.iter().any(|(node, peer)| {
-            layout.roles.contains_key(&node) && peer.hello.layout_epoch > layout.epoch
-        })
-    }
-
     fn member_status(&self, layout: &Layout, node: NodeId) -> MemberStatus {
         let (ring, role) = (&layout.extension.ring, &layout.roles[&node]);
         let state = if layout.is_leaving(node) {
@@ -94,9 +77,7 @@ impl RingView<'_> {
             "joining"
         } else if ring.joining.contains(&node) {
             "queued"
-        } else if role.capacity > 0
-            && (layout.supports(Capability::RingChanges) || layout.owned_by(node) > 0)
-        {
+        } else if role.capacity > 0 {
             "owner"
         } else {
             "standby"
@@ -157,8 +138,7 @@ impl RingView<'_> {
         }
         // A handover waits for full members only if no owner of a partition has room.
         let is_excused = |node: &NodeId| {
-            layout.supports(Capability::HandoverSkipsFullOwners)
-                && layout.stage() == Some(Stage::Moved)
+            layout.stage() == Some(Stage::Moved)
                 && self.report_of(*node).is_some_and(Report::is_full)
         };
         let mut involved = awaited.clone();
@@ -234,9 +214,6 @@ impl RingView<'_> {
         };
         let way_out = if layout.stage() == Some(Stage::Joint) {
             ", or run `peerage cluster cancel`"
-        } else if layout.stage().is_some() && !layout.supports(Capability::HandoverSkipsFullOwners)
-        {
-            ", or run `peerage cluster upgrade`"
         } else {
             ""
         };

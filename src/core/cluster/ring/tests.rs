@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use super::JoinOptions;
 use super::state::{Change, Departure, OtherTable, Stage};
 use crate::causality::NodeId;
-use crate::cluster::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutRingExt, Role, node_id};
+use crate::cluster::{CAPACITY_DEFAULT, ClusterId, Layout, Role, node_id};
 use crate::fuzz::scaled;
 
 pub(super) fn node(random: &mut Xoshiro256PlusPlus, number: usize, zones: usize) -> (NodeId, Role) {
@@ -27,7 +27,7 @@ pub(super) fn node(random: &mut Xoshiro256PlusPlus, number: usize, zones: usize)
 
 fn cluster(random: &mut Xoshiro256PlusPlus, nodes: usize, partitions: u16) -> Layout {
     let roles: BTreeMap<_, _> = (0..nodes).map(|number| node(random, number, 1)).collect();
-    Layout::bootstrap(ClusterId(random.random()), partitions, 3, roles).at_level(2)
+    Layout::bootstrap(ClusterId(random.random()), partitions, 3, roles)
 }
 
 /// Runs the queued change to its end, and returns how many replicas it copied.

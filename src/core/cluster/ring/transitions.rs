@@ -5,39 +5,13 @@ use std::mem;
 
 use super::Report;
 use super::state::{Change, Departure, OtherTable, Stage, meets_every_majority};
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::{
-    CAPACITY_DEFAULT, Extension, LEVEL_MAX, Layout, LayoutExt, LayoutRingExt, LayoutSitesExt,
-    Owners, SITE_DEFAULT, SiteId,
-};
+use crate::cluster::{CAPACITY_DEFAULT, Layout, Owners, SITE_DEFAULT, SiteId};
 use crate::limits::REPLICAS_MAX;
 use crate::ordering::CollectMap;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 impl Layout {
-    /// Turns on the newest feature level. Members that own nothing at level 1 wait for
-    /// `cluster add`.
-    pub(super) fn upgrade(&mut self, unix_ms: u64) {
-        if planted(ExtraBug::UpgradeResetsSettings) {
-            self.extension = Extension::default();
-        }
-        let old_level = mem::replace(&mut self.feature_level, LEVEL_MAX);
-        if !Capability::SettledRequests.exists_at(old_level) && self.stage().is_none() {
-            // From now on only a vote may show an acknowledged write, and the reads of a node that
-            // has missed the upgrade ignore votes. A new ring epoch fences that node off. A running
-            // change depends on its epoch, and no leader replies so early until it has ended.
-            self.next_ring_epoch(unix_ms);
-        }
-        if Capability::RingChanges.exists_at(old_level) {
-            return;
-        }
-        let owners: BTreeSet<NodeId> = self.table.iter().flatten().copied().collect();
-        for (_, role) in self.roles.iter_mut().filter(|(node, _)| !owners.contains(node)) {
-            role.capacity = 0;
-        }
-    }
-
     /// Queues a change of the replication factor of a site.
     pub(super) fn queue_replicas(&mut self, site: SiteId, replicas: u8) {
         let name = Some(self.site_name(site).to_owned()).filter(|name| name != SITE_DEFAULT);
@@ -177,7 +151,7 @@ impl Layout {
     pub(super) fn force_out(&mut self, lost: &BTreeSet<NodeId>, unix_ms: u64) {
         let change = self.extension.ring.change.take();
         let mut must_reconcile = self.has_sites();
-        if planted(ExtraBug::SurvivorsNotReconciled) {
+        if planted(Bug::SurvivorsNotReconciled) {
             must_reconcile = false;
         }
         if must_reconcile {
@@ -220,9 +194,6 @@ impl Layout {
 
     /// Records the partitions whose surviving replicas do not meet every majority without `dead`.
     fn note_majority_losses(&mut self, dead: &BTreeSet<NodeId>) {
-        if !self.supports(Capability::MajorityLosses) {
-            return;
-        }
         let ring = &mut self.extension.ring;
         // An earlier forced removal may have shortened the sets already.
         let earlier = ring.sites.former_replicas.unwrap_or(self.replicas);
@@ -297,7 +268,7 @@ impl Layout {
             }
             let is_aware = |node: &NodeId| current(*node).is_some();
             let mut groups = self.majority_groups(other, true);
-            if planted(ExtraBug::MoveConfirmedByOtherSite) {
+            if planted(Bug::MoveConfirmedByOtherSite) {
                 groups = self.majority_groups(other, false);
             }
             for group in groups {
@@ -337,7 +308,7 @@ impl Layout {
                 !dead.contains(&node) && (!self.is_given_up(node) || is_old && is_up(node))
             };
             let mut groups = self.majority_groups(set, true);
-            if planted(ExtraBug::SiteMajorityGivenUp) {
+            if planted(Bug::SiteMajorityGivenUp) {
                 groups = self.majority_groups(set, false);
             }
             groups.iter().any(|group| {

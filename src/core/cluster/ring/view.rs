@@ -2,12 +2,11 @@
 
 use super::room::Room;
 use super::{Lag, Report};
-use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::membership::failure::detector::FailureDetector;
 use crate::cluster::membership::gossip::Gossip;
 use crate::cluster::membership::rollback::RollbackDetector;
-use crate::cluster::{Context, Health, Layout, LayoutExt, LayoutRingExt};
+use crate::cluster::{Context, Health, Layout};
 use crate::hash::PartitionId;
 
 /// Time that a member leaves to each member before it, in milliseconds.
@@ -22,7 +21,7 @@ pub(crate) struct RingView<'a> {
     detector: &'a FailureDetector,
     rollback: &'a RollbackDetector,
     /// A member that has just started has no links yet, and would consider all others dead.
-    pub(super) is_starting: bool,
+    pub(in crate::cluster) is_starting: bool,
 }
 
 impl<'a> RingView<'a> {
@@ -95,6 +94,7 @@ impl<'a> RingView<'a> {
     }
 
     /// Whether the voters that answer are a majority only with some that may have lost their votes.
+    /// Before the upgrade no shard reports, so that may be any of them.
     pub(super) fn may_lack_votes(&self, layout: &Layout) -> bool {
         let has_vote = |&&node: &&NodeId| {
             if node == self.cx.me {
@@ -103,7 +103,8 @@ impl<'a> RingView<'a> {
             self.cx.is_up(node)
                 && self.report_of(node).is_none_or(|report| report.rebuilding() == 0)
         };
-        layout.voters.iter().filter(has_vote).count() <= layout.voters.len() / 2
+        layout.needs_upgrade()
+            || layout.voters.iter().filter(has_vote).count() <= layout.voters.len() / 2
     }
 
     /// Whether a peer has started, and has yet to say whether it found all of its data.
@@ -131,10 +132,8 @@ impl<'a> RingView<'a> {
         if node == self.cx.me {
             return self.report_of(node).is_none_or(|report| report.is_behind(layout));
         }
-        // At feature level 1 the other members send no reports.
         let is_behind = self.report_of(node).is_some_and(|report| report.is_behind(layout));
-        layout.supports(Capability::RingReports) && self.has_just_started(node)
-            || is_behind && self.cx.is_up(node)
+        self.has_just_started(node) || is_behind && self.cx.is_up(node)
     }
 
     /// What a reachable `witness` reports of the writes that `node` lacks.

@@ -2,7 +2,7 @@
 //! proposals.
 
 use super::world::{World, settings};
-use crate::api::{BucketChange, Level};
+use crate::api::{BucketChange, Consistency};
 use crate::cluster::journal::CHAIN_LINKS_MAX;
 use crate::fuzz::scaled;
 use crate::hash::BucketId;
@@ -18,7 +18,7 @@ fn create(name: &str) -> BucketChange {
     BucketChange { name: name.to_owned(), creates: true, ..BucketChange::default() }
 }
 
-fn level_of(world: &World, node: usize, name: &str) -> Option<Level> {
+fn level_of(world: &World, node: usize, name: &str) -> Option<Consistency> {
     let layout = world.layout(node).expect("it is a member");
     Some(layout.buckets.policy(BucketId::named(name))?.level)
 }
@@ -37,14 +37,15 @@ fn members_that_change_buckets_at_once_lose_none_of_their_changes() {
         for node in 0..6 {
             for bucket in 0..5 {
                 let found = level_of(&world, node, &format!("b{bucket}"));
-                assert_eq!(found, Some(Level::Strict), "seed {seed}: {}", world.describe());
+                assert_eq!(found, Some(Consistency::Strict), "seed {seed}: {}", world.describe());
             }
             assert!(level_of(&world, node, "common").is_some());
         }
-        let set = BucketChange { creates: false, level: Some(Level::All), ..create("common") };
+        let set =
+            BucketChange { creates: false, level: Some(Consistency::All), ..create("common") };
         world.change(4, set, 5_000);
         world.run_ms(5_000);
-        assert_eq!(level_of(&world, 0, "common"), Some(Level::All), "seed {seed}");
+        assert_eq!(level_of(&world, 0, "common"), Some(Consistency::All), "seed {seed}");
     }
 }
 

@@ -6,8 +6,7 @@ use bytes::Bytes;
 
 use super::world::settings;
 use crate::causality::NodeId;
-use crate::cluster::message::Ballot;
-use crate::cluster::{Cluster, ClusterId, Layout, Output, Role, journal};
+use crate::cluster::{Ballot, Cluster, ClusterId, LEVEL_MAX, Layout, Output, Role, journal};
 use crate::time::{Mono, Now};
 
 fn layout(nodes: usize, partitions: u16) -> Layout {
@@ -35,20 +34,23 @@ fn a_layout_has_a_compact_encoding() {
 }
 
 #[test]
-fn level_2_appends_to_the_bytes_of_level_1() {
-    let old = layout(3, 16);
-    let new = old.clone().at_level(2);
-    assert_eq!(decoded(&new).unwrap(), new);
-    let [old, new] = [old, new].map(|layout| postcard::to_stdvec(&layout).unwrap());
-    let differing = old.iter().zip(&new).filter(|(old, new)| old != new).count();
-    assert_eq!(differing, 1, "only the level itself differs");
+fn each_level_appends_to_the_bytes_of_the_one_before() {
+    for level in 2..=LEVEL_MAX {
+        let [old, new] = [level - 1, level].map(|feature_level| {
+            let layout = Layout { feature_level, ..layout(3, 16) };
+            assert_eq!(decoded(&layout).unwrap(), layout);
+            postcard::to_stdvec(&layout).unwrap()
+        });
+        let differing = old.iter().zip(&new).filter(|(old, new)| old != new).count();
+        assert_eq!(differing, 1, "only the level itself differs");
+    }
 }
 
 #[test]
 fn an_invalid_layout_is_not_decoded() {
     let corruptions: [Corruption; 11] = [
         ("level 0", |layout| layout.feature_level = 0),
-        ("a level of the future", |layout| layout.feature_level = crate::cluster::LEVEL_MAX + 1),
+        ("a level of the future", |layout| layout.feature_level = LEVEL_MAX + 1),
         ("epoch 0", |layout| layout.epoch = 0),
         ("a ring of three", |layout| {
             layout.partitions = 3;
@@ -109,28 +111,41 @@ fn refusal(slot: u8, body: Vec<u8>) -> String {
     Cluster::new(settings(0, &[]), &records, 0, now).unwrap_err().to_string()
 }
 
-/// The releases call an unknown format newer, but an unknown level in their own format damage.
+/// The records of a node that has adopted a layout, and of one that has voted for it.
+fn records_with(layout: &Layout) -> [(u8, Vec<u8>); 2] {
+    let (mut journal, mut out) = (journal::Journal::default(), Output::default());
+    journal.store_layout(layout, &mut out);
+    let accepted = Some((Ballot::default(), layout.clone().into()));
+    journal.store_acceptor(&journal::AcceptorRecord { accepted, ..Default::default() }, &mut out);
+    let records = out.records.into_iter().map(|(_, it)| (it.slot, it.body.to_vec()));
+    records.collect::<Vec<_>>().try_into().unwrap()
+}
+
 #[test]
-fn records_with_a_layout_have_a_format_that_older_releases_do_not_know() {
-    for (level, format) in [(1, 2), (2, 2), (3, 2), (4, 2), (5, 3), (6, 4)] {
-        let (mut journal, mut out) = (journal::Journal::default(), Output::default());
-        let layout = layout(3, 16).at_level(level);
-        journal.store_layout(&layout, &mut out);
-        let accepted = Some((Ballot::default(), layout.clone().into()));
-        let vote = journal::AcceptorRecord { accepted, ..Default::default() };
-        journal.store_acceptor(&vote, &mut out);
-        let slots: BTreeMap<_, _> =
-            out.records.into_iter().map(|(_, it)| (it.slot, it.body)).collect();
-        let newer = slots.values().map(|body| body[0]).filter(|&it| it != journal::FORMAT);
-        assert_eq!(newer.collect::<Vec<_>>(), vec![format; if level >= 5 { 2 } else { 0 }]);
+fn layouts_are_written_in_the_newest_record_format_and_read_in_that_of_their_level() {
+    for (feature_level, format) in [(1, 2), (2, 2), (3, 2), (4, 2), (5, 3), (6, 4)] {
+        let layout = Layout { feature_level, ..layout(3, 16) };
+        let mut slots = BTreeMap::from([11, 12, 13, 15].map(|slot| (slot, Bytes::from(vec![2]))));
+        for (slot, mut body) in records_with(&layout) {
+            assert_eq!(std::mem::replace(&mut body[0], format), 5);
+            slots.insert(slot, body.into());
+        }
         let read = journal::Recovered::read(&slots).unwrap();
-        assert_eq!((read.acceptor, &*read.chain[0]), (Some(vote), &layout));
+        let (_, vote) = read.acceptor.unwrap().accepted.unwrap();
+        assert_eq!([&*vote, &*read.chain[0]], [&layout; 2]);
+    }
+}
+
+#[test]
+fn a_layout_of_a_later_level_is_refused_as_newer() {
+    for (slot, body) in records_with(&Layout { feature_level: LEVEL_MAX + 1, ..layout(3, 16) }) {
+        assert!(refusal(slot, body).starts_with("newer_format"));
     }
 }
 
 #[test]
 fn unreadable_records_are_refused_with_a_reason() {
-    let [other, ours] = [journal::FORMAT + 3, journal::FORMAT];
+    let [other, ours] = [journal::FORMAT + 1, journal::FORMAT];
     assert!(refusal(0, vec![other, 1]).starts_with("newer_format"));
     assert!(refusal(9, vec![ours, 1]).starts_with("newer_format"));
     assert!(refusal(16, vec![ours, 1, 2, 3]).starts_with("control_record_damaged"));

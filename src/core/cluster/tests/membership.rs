@@ -24,7 +24,7 @@ pub(super) fn bootstrapped(count: usize) -> World {
 fn refusal(world: &World, node: usize) -> String {
     match &world.view(node).phase {
         Phase::Refused(text) => text.clone(),
-        Phase::Unborn(_) | Phase::Member => panic!("{}", world.describe()),
+        Phase::Unborn(_) | Phase::Upgrading(_) | Phase::Member => panic!("{}", world.describe()),
     }
 }
 

@@ -17,6 +17,7 @@ mod seeds;
 mod settling;
 mod sites;
 mod strays;
+mod upgrade;
 mod world;
 
 use std::collections::BTreeMap;

@@ -11,8 +11,7 @@ use super::world::settings;
 use crate::causality::NodeId;
 use crate::cluster::journal::AcceptorRecord;
 use crate::cluster::layout::paxos::{Proposal, Vote, VoteOutcome};
-use crate::cluster::message::Ballot;
-use crate::cluster::{ClusterId, Layout, LayoutHash, Role};
+use crate::cluster::{Ballot, ClusterId, LEVEL_MAX, Layout, LayoutHash, Role};
 
 /// A rule, broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -292,7 +291,7 @@ fn layout(value: u8, members: &BTreeSet<NodeId>, roles: &BTreeMap<NodeId, Role>)
         epoch: 1,
         previous: LayoutHash::default(),
         cluster: ClusterId([value; 16]),
-        feature_level: 1,
+        feature_level: LEVEL_MAX,
         extension: crate::cluster::Extension::default(),
         buckets: crate::api::Buckets::default(),
         partitions: 1,

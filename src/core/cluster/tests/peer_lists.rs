@@ -112,3 +112,16 @@ fn shifting_majorities_and_crashes_form_one_cluster() {
         assert_all_join(&mut world, seed);
     }
 }
+
+#[test]
+fn a_majority_does_not_bootstrap_while_another_peer_speaks_another_protocol() {
+    let mut world = listed(1, 3);
+    (0..2).for_each(|node| world.start(node));
+    world.run_ms(0);
+    world.refuse_protocol(1, addr(2));
+    world.run_ms(20_000);
+    assert_eq!(world.clusters(), 0);
+    assert!(world.view(1).status_line().contains("another peer protocol"), "{}", world.describe());
+    world.start(2);
+    assert_all_join(&mut world, 1);
+}

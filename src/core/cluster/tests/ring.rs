@@ -8,7 +8,7 @@ use super::world::{World, settings};
 use crate::cluster::journal::CHAIN_LINKS_MAX;
 use crate::cluster::layout::chain::Chain;
 use crate::cluster::ring::{self, Command, Obstacle, Plan, ShardReport, Stage, Status};
-use crate::cluster::{ClusterExt, Layout, LayoutRingExt, Phase, Refusal};
+use crate::cluster::{Layout, Phase, Refusal, Settings};
 
 fn name(name: &str) -> String {
     name.to_owned()
@@ -68,7 +68,7 @@ pub(super) fn settle(world: &mut World) {
     assert!(status(world, 0).is_settled, "{:?}", status(world, 0));
 }
 
-fn join(world: &mut World, number: usize, auto_join: bool) -> usize {
+pub(super) fn join(world: &mut World, number: usize, auto_join: bool) -> usize {
     let node = world.add(settings(number, &[0]));
     world.nodes[node].options.auto_join = auto_join;
     world.start(node);
@@ -399,9 +399,13 @@ fn no_node_skips_a_gap_to_a_layout_with_a_member_that_it_knows_is_removed() {
     let world = bootstrapped(3);
     let without = Arc::clone(world.layout(0).unwrap());
     let [removed, newcomer] = [3, 4].map(|number| settings(number, &[1]));
-    let with = without.with_new_members([(removed.node(), removed.role())].into());
-    let [forked, offered] = [&with, &*without]
-        .map(|layout| layout.with_new_members([(newcomer.node(), newcomer.role())].into()));
+    let adding = |layout: &Layout, member: &Settings| {
+        let mut next = layout.successor();
+        next.roles.insert(member.node(), member.role());
+        next
+    };
+    let with = adding(&without, &removed);
+    let [forked, offered] = [&with, &*without].map(|layout| adding(layout, &newcomer));
     let chain = Chain::recovered(vec![Arc::new(with), Arc::clone(&without)]);
     assert!(!chain.may_skip_to(&forked, removed.node(), true));
     assert!(!chain.may_skip_to(&forked, newcomer.node(), true));
@@ -481,62 +485,4 @@ fn a_waiting_replacement_joins_after_a_forced_removal() {
     world.run_ms(6_000);
     settle(&mut world);
     assert_eq!((world.owned(3), world.layout(0).unwrap().roles.len()), (16, 3));
-}
-
-#[test]
-fn an_old_cluster_changes_only_after_its_upgrade() {
-    let mut world = World::running(1, 3);
-    (0..3).for_each(|node| world.start(node));
-    world.run_ms(3_000);
-    let newcomer = join(&mut world, 3, true);
-    assert_eq!(refused(&mut world, 0, Command::Add(name("n3"))), ring::CODE_NOT_UPGRADED);
-    world.kill(2);
-    world.run_ms(1_000);
-    let upgrade = |without: &[&str]| Command::Upgrade {
-        without: without.iter().copied().map(name).collect(),
-    };
-    assert_eq!(refused(&mut world, 0, upgrade(&[])), ring::CODE_OLD_MEMBER);
-    run(&mut world, 0, upgrade(&["n2"])).unwrap();
-    world.start(2);
-    settle(&mut world);
-    assert_eq!(world.owned(newcomer), 0);
-    run(&mut world, 0, Command::Add(name("n3"))).unwrap();
-    settle(&mut world);
-    assert!(world.owned(newcomer) > 0);
-}
-
-#[test]
-fn an_upgrade_waits_for_members_of_earlier_releases_and_then_refuses_them() {
-    let mut world = World::new(1, &[&[1], &[0], &[0]]);
-    for node in 0..3 {
-        world.nodes[node].options.bootstrap_level = 2;
-        world.start(node);
-    }
-    world.run_ms(8_000);
-    settle(&mut world);
-    let (old, hello) = (world.id(2), world.hello(2));
-    let admitted = |world: &mut World| {
-        let mut protocols = vec![1, 2, 3, 4, 5, 6];
-        world
-            .update(0, |cluster| protocols.retain(|&it| cluster.admit_version(&hello, it).is_ok()));
-        protocols
-    };
-    let upgrade = || Command::Upgrade { without: vec![name("n2")] };
-    assert_eq!(admitted(&mut world), [2, 3, 4, 5, 6]);
-    for protocol in [2, 3, 4, 5] {
-        world.update(0, |cluster| cluster.set_peer_protocol(old, protocol));
-        assert_eq!(refused(&mut world, 0, upgrade()), ring::CODE_OLD_MEMBER);
-    }
-
-    world.update(0, |cluster| cluster.set_peer_protocol(old, 6));
-    let before = world.layout(0).unwrap().clone();
-    assert!(!run(&mut world, 0, upgrade()).unwrap().is_noop);
-    let after = world.layout(2).unwrap();
-    assert_eq!(
-        (after.feature_level, &after.table, &after.roles),
-        (6, &before.table, &before.roles)
-    );
-    assert_eq!((after.epoch, after.ring_epoch()), (before.epoch + 1, before.ring_epoch() + 1));
-    assert_eq!(admitted(&mut world), [6]);
-    assert!(run(&mut world, 0, upgrade()).unwrap().is_noop);
 }

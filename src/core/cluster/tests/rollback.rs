@@ -4,7 +4,7 @@ use super::membership::bootstrapped;
 use super::ring::{refusal_of, report, run, status};
 use super::world::{World, settings};
 use crate::cluster::ring::{Command, ShardReport};
-use crate::cluster::{ClusterExt, Phase, Restored, RollbackStatus};
+use crate::cluster::{Phase, Restored, RollbackStatus};
 use crate::hash::PartitionId;
 
 fn is_rebuilding(world: &World, node: usize) -> bool {

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use super::world::settings;
 use crate::bounds::Bound;
 use crate::causality::NodeId;
+use crate::cluster::NodePosition;
 use crate::cluster::layout::chain::Chain;
 use crate::cluster::membership::clearance::is_cleared;
-use crate::cluster::message::NodePosition;
-use crate::cluster::{Cluster, ClusterExt, ClusterId, Layout, Message, Restored, RollbackStatus};
+use crate::cluster::{Cluster, ClusterId, Layout, Message, Restored, RollbackStatus};
 use crate::time::{Mono, Now};
 
 #[derive(Clone, Copy, Debug)]

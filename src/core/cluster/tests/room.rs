@@ -2,8 +2,8 @@
 
 use super::ring::{plan, refused, report, run, settle, status};
 use super::world::{World, settings};
+use crate::cluster::qualified_zone;
 use crate::cluster::ring::{CODE_NO_ROOM, Command, Footprint, Room};
-use crate::cluster::{ClusterExt, qualified_zone};
 
 /// Gives nodes these MiB of disk space and of memory, used and free.
 fn measure(world: &mut World, nodes: &[usize], used: [u64; 2], free: [u64; 2]) {

@@ -1,7 +1,6 @@
 //! Seeds that are names, bootstraps that must wait, and members that move.
 
 use super::world::{World, addr};
-use crate::cluster::ClusterExt;
 
 const NAME: &str = "peerage.example:7001";
 

@@ -5,7 +5,6 @@ use super::ring::{run, status};
 use super::world::World;
 use crate::api::search::Definition;
 use crate::cluster::ring::{self, Command};
-use crate::cluster::{ClusterExt, LayoutRingExt};
 use crate::time::Mono;
 
 fn has_voted(world: &mut World, node: usize) -> bool {

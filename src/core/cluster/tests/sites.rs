@@ -184,16 +184,6 @@ fn a_node_cannot_change_its_site() {
 }
 
 #[test]
-fn sites_need_feature_level_3() {
-    let mut world = World::running(0, 3);
-    (0..3).for_each(|node| world.start(node));
-    world.run_ms(3_000);
-    let node = join(&mut world, "us");
-    let text = refusal_of(&world, node);
-    assert!(text.starts_with("not_upgraded") && text.contains("--site"), "{text}");
-}
-
-#[test]
 fn sites_with_too_many_replicas_do_not_bootstrap() {
     let world = start(&["ap", "eu", "us"], 6);
     let Phase::Unborn(text) = &world.view(0).phase else { panic!("{}", world.describe()) };

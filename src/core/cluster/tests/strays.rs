@@ -2,7 +2,7 @@
 
 use super::peer_lists::listed;
 use super::world::{World, addr, settings};
-use crate::cluster::{ClusterExt, Options, RefusedRequests, ViewExt};
+use crate::cluster::{Options, RefusedRequests};
 
 fn start(world: &mut World, node: usize, is_empty: bool) {
     world.start(node);

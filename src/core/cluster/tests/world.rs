@@ -2,7 +2,7 @@
 //! unsynced data, and crashes. Everything is determined by one seed.
 //!
 //! After every step it checks the safety invariants: no two layouts with one epoch, no node in two
-//! clusters, no layout lost in a restart, and no actor epoch used twice.
+//! clusters, no layout lost in a restart, no actor epoch used twice, and no old layout in a view.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,11 +13,12 @@ use rand::{RngExt, SeedableRng};
 
 use crate::api::BucketChange;
 use crate::causality::{Actor, NodeId};
-use crate::cluster::journal::Journal;
+use crate::cluster::journal::{AcceptorRecord, Journal};
+use crate::cluster::message::CODE_OTHER_PROTOCOL;
 use crate::cluster::{
-    Cluster, ClusterExt, ClusterId, ControlRecord, GOSSIP_MS_DEFAULT, Hello, Input, Layout,
-    LayoutHash, LayoutSitesExt, Member, Message, Options, Output, Phase, Refusal, Restored,
-    RollbackStatus, SITE_DEFAULT, Settings, View, qualified_zone,
+    Cluster, ClusterId, ControlRecord, GOSSIP_MS_DEFAULT, Hello, Input, LEVEL_MAX, Layout,
+    LayoutHash, Member, Message, Options, Output, Phase, Refusal, Restored, RollbackStatus,
+    SITE_DEFAULT, Settings, View, qualified_zone,
 };
 use crate::hash::PartitionId;
 use crate::seq::Seq;
@@ -169,10 +170,7 @@ impl World {
             node.settings.zone = qualified_zone(sites[index / count], &node.settings.zone);
         }
         let roles = world.nodes.iter().map(|node| (node.id, node.settings.role())).collect();
-        let mut layout = Layout::bootstrap(ClusterId([9; 16]), 16, 3, roles);
-        if sites.len() > 1 {
-            layout.feature_level = crate::cluster::LEVEL_3;
-        }
+        let layout = Layout::bootstrap(ClusterId([9; 16]), 16, 3, roles);
         let mut out = Output::default();
         Journal::default().store_layout(&layout, &mut out);
         let records = out.records.into_iter().map(|(_, record)| (record.slot, record.body));
@@ -268,6 +266,19 @@ impl World {
         let mut out = Output::default();
         Journal::default().store_layout(layout, &mut out);
         self.nodes[node].disk.extend(out.records.into_iter().map(|(_, it)| (it.slot, it.body)));
+    }
+
+    /// Puts a Paxos promise and vote on the disk of a stopped node.
+    pub(super) fn store_acceptor(&mut self, node: usize, acceptor: &AcceptorRecord) {
+        let mut out = Output::default();
+        Journal::default().store_acceptor(acceptor, &mut out);
+        self.nodes[node].disk.extend(out.records.into_iter().map(|(_, it)| (it.slot, it.body)));
+    }
+
+    /// Tells a running node that the node at an address speaks another peer protocol.
+    pub(super) fn refuse_protocol(&mut self, node: usize, addr: String) {
+        let refusal = Refusal::new(CODE_OTHER_PROTOCOL, "the protocols differ");
+        self.step(node, Input::Refused { dialed: Some(addr), refusal });
     }
 
     /// Backs up a node's disk.
@@ -667,7 +678,14 @@ impl World {
             assert!(state.actors.last().is_none_or(|last| *last < actor), "an epoch came twice");
             state.actors.insert(actor);
         }
+        if matches!(view.phase, Phase::Upgrading(_)) {
+            // A node that began without a layout has its actor already.
+            let actor_before = state.view.as_ref().and_then(|before| before.actor);
+            assert!(view.layout.is_none() && view.actor == actor_before);
+            assert_eq!(view.recall, RollbackStatus::Asking);
+        }
         let Some(layout) = &view.layout else { return };
+        assert_eq!(layout.feature_level, LEVEL_MAX, "the shards got an old layout");
         let before = state.view.as_ref().and_then(|view| view.layout.as_ref());
         if before.is_some_and(|before| Arc::ptr_eq(before, layout)) {
             return;

@@ -233,7 +233,6 @@ pub(super) const PUBSUB: &[Command] = &[
         .says("[pattern ...]", "ends subscriptions to patterns"),
     control("spublish", 3, Group::Write, Control::Publish)
         .in_transactions(keyless::publish)
-        .since(4)
         .says("shardchannel message", "like PUBLISH, for a shard channel"),
     control("ssubscribe", -2, Group::Connection, Control::Subscribe)
         .says("shardchannel [shardchannel ...]", "receives the messages of shard channels"),

@@ -16,7 +16,6 @@
 
 mod control;
 mod refused;
-pub mod released;
 pub(super) mod subcommands;
 mod table;
 
@@ -30,32 +29,28 @@ use crate::api::convergent::Edit;
 use crate::api::{PlacedBucket, Role};
 pub(crate) use control::Control;
 pub(crate) use refused::is_unknown_to_redis;
-use released::Verb;
-use table::COUNT;
-pub(crate) use table::{TABLE, find};
+pub use table::{TABLE, find};
 
 type EditParser = fn(Arguments<'_>) -> Result<Edit, Refusal>;
 type KeyFinder = fn(Arguments<'_>) -> Range<usize>;
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Command {
+pub struct Command {
     /// In lower case.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// The number of words including the name; negative = at least that many; 0 = not served.
-    pub(crate) arity: i8,
+    pub arity: i8,
     /// The index of the first key, the index of the last (from the end if negative), and the step
     /// between keys; zeros if the keys have no fixed positions.
-    pub(crate) keys: (i8, i8, i8),
+    pub keys: (i8, i8, i8),
     /// The index of an argument that says how many keys follow it.
     key_count_at: Option<usize>,
     /// Finds the keys of a command that has them after a keyword.
     key_finder: Option<KeyFinder>,
-    pub(crate) group: Group,
+    pub group: Group,
     /// The role that it needs; `None` = it needs no authentication.
     pub(crate) role: Option<Role>,
-    /// The feature level from which every leader knows its handler.
-    pub(crate) feature_level: u32,
     /// Whether it runs a script, which may use any key.
     pub(crate) is_script: bool,
     /// Whether it reads only the existence, the type and the expiry of its keys.
@@ -70,9 +65,9 @@ pub(crate) struct Command {
     /// The documentation group, as Redis names it.
     pub(crate) topic: &'static str,
     /// The argument syntax, with optional parts in brackets.
-    pub(crate) usage: &'static str,
-    pub(crate) summary: &'static str,
-    pub(crate) subcommands: &'static [Subcommand],
+    pub usage: &'static str,
+    pub summary: &'static str,
+    pub subcommands: &'static [Subcommand],
 }
 
 /// How a command is served outside a transaction.
@@ -82,12 +77,13 @@ pub(crate) enum Route {
     Transaction,
     Shortcut(Shortcut),
     Control(Control),
-    Refused(Verdict),
+    /// It is not served. The text gives the reason or an alternative.
+    Refused(&'static str),
 }
 
 /// A request of [`crate::api`] that does what a command does. These commands need one, because they
-/// work without a majority, or because a retry may come through newline-JSON or an older node and
-/// must be the same request. A new command needs none.
+/// work without a majority, or because a retry may come through newline-JSON and must be the same
+/// request. A new command needs none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortcut {
     Get,
@@ -117,17 +113,6 @@ pub struct Subcommand {
     pub usage: &'static str,
     /// A one-line description.
     pub summary: &'static str,
-}
-
-/// The support status of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// The command is supported.
-    Served(Verb),
-    /// Planned for a later version or another mode; the text says which, and gives an alternative.
-    Later(&'static str),
-    /// Not planned; the text gives the reason and an alternative.
-    Never(&'static str),
 }
 
 /// A command's category, which determines its flags and ACL categories.
@@ -176,7 +161,6 @@ impl Command {
             key_finder: None,
             group: Group::Read,
             role: Some(Role::Read),
-            feature_level: 2,
             is_script: false,
             ignores_values: false,
             blocks: None,
@@ -190,7 +174,7 @@ impl Command {
         }
     }
 
-    pub(crate) fn is_served(&self) -> bool {
+    pub fn is_served(&self) -> bool {
         !matches!(self.route, Route::Refused(_))
     }
 
@@ -312,11 +296,6 @@ impl Command {
     /// For a write whose effect merges, so that convergent buckets accept it.
     pub(super) const fn merges(self, edit: EditParser) -> Self {
         Self { edit: Some(edit), ..self }
-    }
-
-    /// For a command that came with this feature level.
-    pub(super) const fn since(self, feature_level: u32) -> Self {
-        Self { feature_level, ..self }
     }
 
     pub(super) const fn says(self, usage: &'static str, summary: &'static str) -> Self {

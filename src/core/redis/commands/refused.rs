@@ -6,7 +6,6 @@
 //! Redis 7.2 lacks it too, the error begins with `-ERR unknown command 'NAME'`, so that libraries
 //! fall back.
 
-use super::Verdict::{self, Later, Never};
 use super::{Command, Route};
 
 const FIELD_TTL: &str = "fields have no TTL of their own; EXPIRE sets one for the whole hash";
@@ -25,18 +24,18 @@ const PROCESS: &str = "the process is controlled by signals and flags, not by cl
 const MODULES: &str = "it belongs to a Redis module that has no equivalent here";
 
 #[rustfmt::skip]
-pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
-    (Later(ACL), &["acl"]),
-    (Never(MODULES), &[
+pub(super) const REFUSED: &[(&str, &[&str])] = &[
+    (ACL, &["acl"]),
+    (MODULES, &[
         "bf.add", "bf.exists", "cf.add", "cf.exists", "cms.initbydim", "graph.query", "json.del",
         "json.get", "json.mget", "json.mset", "json.set", "json.type", "tdigest.create", "topk.add",
         "ts.add", "ts.range",
     ]),
-    (Never(PERSISTENCE), &["bgrewriteaof", "bgsave", "lastsave", "save"]),
-    (Never(PROCESS), &["debug", "module", "shutdown"]),
-    (Never(DUMPS), &["migrate"]),
-    (Never(REPLICATION), &["failover", "psync", "replicaof", "restore-asking", "slaveof"]),
-    (Later(SEARCH), &[
+    (PERSISTENCE, &["bgrewriteaof", "bgsave", "lastsave", "save"]),
+    (PROCESS, &["debug", "module", "shutdown"]),
+    (DUMPS, &["migrate"]),
+    (REPLICATION, &["failover", "psync", "replicaof", "restore-asking", "slaveof"]),
+    (SEARCH, &[
         "ft._list", "ft.aggregate", "ft.aliasadd", "ft.aliasdel", "ft.aliasupdate", "ft.alter",
         "ft.config", "ft.create", "ft.cursor", "ft.dictadd", "ft.dictdel", "ft.dictdump",
         "ft.dropindex", "ft.explain", "ft.info", "ft.profile", "ft.search", "ft.spellcheck",
@@ -44,19 +43,19 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
         "ft.tagvals", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vlinks", "vrandmember",
         "vrem", "vsetattr", "vsim",
     ]),
-    (Later(FIELD_TTL), &[
+    (FIELD_TTL, &[
         "hexpire", "hexpireat", "hexpiretime", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime",
         "hpttl", "httl", "hgetex", "hsetex",
     ]),
-    (Later(OWN), &["kv.ring"]),
-    (Later(NEWER), &["delex", "delifeq", "hgetdel", "msetex", "xackdel", "xdelex"]),
-    (Later(ADMIN), &["latency", "lolwut"]),
-    (Never(DATABASES), &["swapdb"]),
-    (Never(HYPERLOGLOG), &["pfdebug", "pfselftest"]),
+    (OWN, &["kv.ring"]),
+    (NEWER, &["delex", "delifeq", "hgetdel", "msetex", "xackdel", "xdelex"]),
+    (ADMIN, &["latency", "lolwut"]),
+    (DATABASES, &["swapdb"]),
+    (HYPERLOGLOG, &["pfdebug", "pfselftest"]),
 ];
 
 /// Whether a command is refused, and a plain Redis of the reported version lacks it too. Libraries
 /// probe for such commands, and fall back only on the error of Redis.
 pub(crate) fn is_unknown_to_redis(command: &Command) -> bool {
-    matches!(command.route, Route::Refused(Later(FIELD_TTL | NEWER | SEARCH) | Never(MODULES)))
+    matches!(command.route, Route::Refused(FIELD_TTL | NEWER | SEARCH | MODULES))
 }

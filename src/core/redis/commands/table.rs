@@ -34,13 +34,13 @@ const FAMILIES: &[(&str, &[Command])] = &[
     ("server", control::SERVER),
 ];
 
-pub(super) const COUNT: usize = count(FAMILIES) + count(REFUSED);
+const COUNT: usize = count(FAMILIES) + count(REFUSED);
 
 /// Length of the longest name.
 const NAME_BYTES_MAX: usize = 20;
 
 /// Every command, sorted by name.
-pub(crate) static TABLE: [Command; COUNT] = {
+pub static TABLE: [Command; COUNT] = {
     let mut table = [FAMILIES[0].1[0]; COUNT];
     let mut length = 0;
     while length < COUNT {
@@ -56,7 +56,7 @@ pub(crate) static TABLE: [Command; COUNT] = {
 };
 
 /// The command of this name, in any case.
-pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
+pub fn find(name: &[u8]) -> Option<&'static Command> {
     let mut lower = [0; NAME_BYTES_MAX];
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
@@ -95,8 +95,8 @@ const fn count<A, B>(lists: &[(A, &[B])]) -> usize {
 /// The row at `index`, counting the served commands first.
 const fn unsorted(index: usize) -> Command {
     if let Some(index) = index.checked_sub(count(FAMILIES)) {
-        let (verdict, name) = nth(REFUSED, index);
-        return Command::new(name, 0, Route::Refused(verdict)).group(Group::Refused);
+        let (why, name) = nth(REFUSED, index);
+        return Command::new(name, 0, Route::Refused(why)).group(Group::Refused);
     }
     let (topic, command) = nth(FAMILIES, index);
     Command { topic, ..command }
@@ -122,7 +122,7 @@ mod tests {
     use crate::api::transaction::Statement;
     use crate::hash::BucketId;
     use crate::redis::Arguments;
-    use crate::redis::commands::{Control, Verdict};
+    use crate::redis::commands::Control;
 
     #[test]
     fn the_table_is_sorted_and_every_name_is_found_in_any_case() {
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn every_refusal_says_why_and_every_served_command_what_it_does() {
         for command in &TABLE {
-            if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {
+            if let Route::Refused(why) = command.route {
                 assert!(why.len() > 15, "{}", command.name);
                 continue;
             }

@@ -12,7 +12,7 @@ use crate::api::Fault;
 use crate::api::collection::paged::{Cell, Changes, Miss, PageSource, Paged, Place};
 use crate::api::collection::sorted_set::{BY_NAME, BY_SCORE, Member};
 use crate::api::collection::{Kind, Pair, Tree};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 /// The steps for finding one key or rank, and for changing a pair there.
 const SEEK_STEPS: u64 = 16;
@@ -88,7 +88,7 @@ impl Cursor<'_> {
 
     /// Whether a pair of the first tree is an element, and not a stale name of a sorted set.
     pub(super) fn is_live(&mut self, name: &[u8], value: &Bytes) -> Result<bool, Fault> {
-        if !self.trees.has_stale_names() || planted(ExtraBug::StaleNameCounts) {
+        if !self.trees.has_stale_names() || planted(Bug::StaleNameCounts) {
             return Ok(true);
         }
         let member = Member::of(BY_NAME, &(Bytes::copy_from_slice(name), value.clone()));

@@ -31,7 +31,7 @@ const PACKED: [&[u8]; 4] = [
 
 fn keyspace() -> Keyspace<'static> {
     let transaction = Builder::new(BucketId::default()).into_single(1 << 20);
-    let environment = Environment::new(&transaction, 1_000, 1, 5);
+    let environment = Environment::new(&transaction, 1_000, 1);
     let keys = [Key::plain("k"), Key::plain("libraries")];
     let environment = Environment { page_bytes: Some(64), ..environment };
     Keyspace::new(environment, keys.iter().map(|key| (key, None)))

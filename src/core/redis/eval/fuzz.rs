@@ -85,7 +85,7 @@ fn every_command_survives_hostile_arguments_damaged_values_and_missing_pages() {
             (key, Stored::of(entry.as_slice(), None))
         });
         let page_bytes = has_pages.then_some(1);
-        let environment = Environment { page_bytes, ..Environment::new(&transaction, 1_000, 1, 4) };
+        let environment = Environment { page_bytes, ..Environment::new(&transaction, 1_000, 1) };
         let mut keyspace = Keyspace::new(environment, keys).with_pages(source);
         keyspace.meter().spend(TRANSACTION_STEPS_MAX - 200_000).unwrap();
         if run(&mut keyspace, &transaction).is_ok() {

@@ -10,7 +10,7 @@ use super::{Keyspace, Outcome, decimal};
 use crate::api::Rejection;
 use crate::api::collection::Kind::Hash;
 use crate::api::convergent::Edit;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::commands::{Command, read, removal, write};
 use crate::redis::numbers::increment;
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error, wrong_number};
@@ -121,7 +121,7 @@ fn set(
         let mut added = 0;
         for at in (2..arguments.len()).step_by(2) {
             let old = hash.insert(MEMBERS, arguments.at(at), arguments.at(at + 1))?;
-            added += usize::from(old.is_none() != planted(ExtraBug::HashWriteMiscounted));
+            added += usize::from(old.is_none() != planted(Bug::HashWriteMiscounted));
         }
         Ok(added)
     })

@@ -6,11 +6,10 @@ use super::{Keyspace, Outcome};
 use crate::redis::commands::{Command, read};
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
-pub(in crate::redis) const COMMANDS: &[Command] =
-    &[read("lcs", -3, lcs).keys(1, 2, 1).since(4).says(
-        "key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]",
-        "returns the longest common subsequence of two strings",
-    )];
+pub(in crate::redis) const COMMANDS: &[Command] = &[read("lcs", -3, lcs).keys(1, 2, 1).says(
+    "key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]",
+    "returns the longest common subsequence of two strings",
+)];
 
 fn lcs(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let mut string = |index| -> Result<Bytes, Refusal> {

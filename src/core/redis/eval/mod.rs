@@ -7,8 +7,8 @@
 //!
 //! Direct calls, MULTI, Lua and newline-JSON share this evaluator. Most commands travel as a
 //! `Transaction`, whose fields and result are private. `GET`, `SET`, `DEL`, `EXPIRE` and the
-//! counters keep their released requests: some of them work without a majority, and a retry must be
-//! the same request through every protocol and version.
+//! counters have requests of their own: some of them work without a majority, and a retry must be
+//! the same request through every protocol.
 
 pub(super) mod bits;
 mod bulk;
@@ -41,11 +41,11 @@ use bytes::Bytes;
 
 use super::commands::{self, Command, Control};
 use super::receivers::Audience;
-use super::{Arguments, Refusal, Value, aborted, blocking, functions, needs_upgrade};
+use super::{Arguments, Refusal, Value, aborted, blocking, functions};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Miss;
 use crate::api::transaction::{Impact, Transaction};
-use crate::api::{Fault, FaultReason, Read, Rejection};
+use crate::api::{Fault, Read, Rejection, Rerun};
 use crate::hash::Key;
 use crate::limits::{
     ANSWER_BYTES_MAX, BATCH_KEYS_MAX, LARGE_SCRIPT_KEY_STEPS, RUN_BYTES_MAX,
@@ -105,7 +105,7 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     }
     let result = if transaction.has_script && transaction.is_run() {
         let result = keyspace.meter().within(TURN_STEPS, || run_statements(keyspace, transaction));
-        result.unwrap_or_else(|| Err(FaultReason::RunTooLong.into_fault()))
+        result.unwrap_or_else(|| Err(Rerun::RunTooLong.into_fault()))
     } else {
         run_statements(keyspace, transaction)
     };
@@ -134,7 +134,7 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
 
 /// The keys that a batch must read first, found by running it on absent keys.
 pub(crate) fn keys_to_read(transaction: &Transaction, unix_ms: u64) -> Result<Vec<Key>, Fault> {
-    let environment = Environment::new(transaction, unix_ms, 0, u32::MAX);
+    let environment = Environment::new(transaction, unix_ms, 0);
     let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
     if let Err(Stop::Aborted(fault)) = run(&mut keyspace, transaction) {
         return Err(fault);
@@ -148,21 +148,21 @@ pub(crate) fn run_on_reads(
     reads: &[&Read],
     now: Now,
 ) -> Result<Value, Stop> {
-    let environment = Environment::new(transaction, now.unix_ms, now.mono.0, u32::MAX);
+    let environment = Environment::new(transaction, now.unix_ms, now.mono.0);
     let values = reads.iter().map(|read| Stored::of(&read.siblings, read.merge));
     let mut keyspace = Keyspace::new(environment, transaction.keys.iter().zip(values));
     run(&mut keyspace, transaction)
 }
 
 fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Fault> {
-    if let Some((_, encoded)) = transaction.relocation() {
-        return relocation::run(keyspace, &transaction.keys, encoded);
+    if let Some(relocation) = &transaction.relocation {
+        return relocation::run(keyspace, &transaction.keys, &relocation.action);
     }
     // The result of a write may be stored for retries.
     let most = match transaction.impact {
         _ if transaction.is_run() => RUN_BYTES_MAX,
         Impact::Reads => ANSWER_BYTES_MAX,
-        Impact::Removes | Impact::Adds => keyspace.limit(TRANSACTION_OUTPUT_BYTES_MAX),
+        Impact::Removes | Impact::Adds => TRANSACTION_OUTPUT_BYTES_MAX,
     };
     let (mut results, mut bytes) = (Vec::with_capacity(transaction.statements.len()), 0);
     for statement in &transaction.statements {
@@ -209,9 +209,6 @@ pub(super) fn run_command(
         None if command.is(Control::Function) => functions::run,
         None => return Err(unknown(arguments)),
     };
-    if command.feature_level > keyspace.feature_level() {
-        return Err(needs_upgrade(command));
-    }
     let meter = keyspace.meter();
     meter.spend(COMMAND_STEPS + 8 * arguments.len() as u64)?;
     let result = match handler(keyspace, arguments) {
@@ -241,7 +238,7 @@ fn with_advice(fault: Fault, command: &Command) -> Fault {
     fault
 }
 
-/// The coordinator has accepted a command that this node has no handler for.
+/// A statement names no command that has a handler.
 fn unknown(arguments: Arguments<'_>) -> Fault {
     aborted(format!("the leader of the partition does not know '{}'", arguments.shown(0, 32)))
 }

@@ -33,7 +33,7 @@ fn keyspace(transaction: &Transaction) -> Keyspace<'static> {
     let old = [Entry::register(Dot::default(), Hlc(0), "v".into())];
     let value = |key: &Key| Stored::of(&old, None).filter(|_| key.bytes == "old");
     let keys = transaction.keys.iter().map(|key| (key, value(key)));
-    Keyspace::new(Environment::new(transaction, 1_000, 1, 3), keys)
+    Keyspace::new(Environment::new(transaction, 1_000, 1), keys)
 }
 
 /// Runs a block. Returns its results and its effects.
@@ -65,7 +65,8 @@ fn bits_that_are_already_set_and_counting_write_nothing() {
 #[test]
 fn a_copy_to_a_database_out_of_reach_ends_the_whole_transaction() {
     assert_eq!(outcome("COPY old new DB 0").unwrap().0, [Value::Integer(1)]);
-    assert!(matches!(outcome("SET a 1 | COPY old new DB 1"), Err(Fault::NotSupported { .. })));
+    let copied = outcome("SET a 1 | COPY old new DB 1");
+    assert!(matches!(copied, Err(Fault::Rejected(crate::api::Rejection::Aborted { .. }))));
 }
 
 #[test]
@@ -229,17 +230,13 @@ fn scripts_share_a_timeout_only_if_they_are_quick() {
         transaction.statements = vec![transaction.statements[0].clone(); scripts];
         let mut keyspace = keyspace(&transaction);
         let stop = run(&mut keyspace, &transaction).err();
-        assert_eq!(
-            stop,
-            (!fits).then(|| Stop::Aborted(FaultReason::RunTooLong.into_fault())),
-            "{loops}"
-        );
+        assert_eq!(stop, (!fits).then(|| Stop::Aborted(Rerun::RunTooLong.into_fault())), "{loops}");
         assert!(scripts == 1 || (8_000..=TURN_STEPS).contains(&keyspace.steps()));
     }
 }
 
 #[test]
-fn only_the_first_missing_key_must_lie_in_the_partition() {
+fn a_guess_of_a_key_in_another_partition_is_left_out() {
     let add = |keys: [&'static str; 2]| {
         let mut transaction = script("");
         add_missing_keys(&mut transaction, keys.map(Key::plain).into(), 1_024)
@@ -247,8 +244,6 @@ fn only_the_first_missing_key_must_lie_in_the_partition() {
     };
     assert_eq!(add(["{t}b", "{t}c"]), Ok(3));
     assert_eq!(add(["{t}b", "{u}c"]), Ok(2));
-    let refusal = add(["{u}c", "{t}b"]).unwrap_err().to_string();
-    assert!(refusal.contains("'{u}c', which lies in another partition"), "{refusal}");
 }
 
 #[test]
@@ -258,12 +253,4 @@ fn commands_see_siblings_as_the_merge_rule_shows_them() {
     let result =
         run_on_reads(&block("GET k | STRLEN k"), &[&read], Now { mono: Mono(0), unix_ms: 1 });
     assert_eq!(result, Ok(Value::Array(vec![Value::Bulk("100".into()), Value::Integer(3)])));
-}
-
-#[test]
-fn a_command_waits_for_its_feature_level() {
-    let transaction = block("GET old");
-    let environment = Environment::new(&transaction, 1_000, 1, 1);
-    let result = run(&mut Keyspace::new(environment, std::iter::empty()), &transaction);
-    assert!(matches!(result, Err(Stop::Aborted(Fault::NotSupported { .. }))), "{result:?}");
 }

@@ -1,4 +1,4 @@
-//! Runs the released [`Command`] type, in which newline-JSON and shortcuts send conditional writes,
+//! Runs the [`Command`] type, in which newline-JSON and shortcuts send conditional writes,
 //! with the functions of the handlers.
 
 use bytes::Bytes;

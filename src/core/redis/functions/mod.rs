@@ -28,11 +28,10 @@ pub fn replaces_library(stored: &[u8], source: &[u8]) -> bool {
 /// The subcommand by which a shard reads the stored value, unless that still has the given version.
 /// The command table lacks it, so no client can send it.
 pub(crate) const FETCH: &[u8] = b"(fetch)";
-/// Stands for the FLUSH of a client that may only read. It succeeds if there is nothing to delete,
-/// as it does in the releases without functions.
+/// Stands for the FLUSH of a client that may only read. It succeeds if there is nothing to delete.
 pub(crate) const FLUSH_NOTHING: &[u8] = b"(flush)";
 /// Attached to a command that its client sends to every master. All of them share the libraries, so
-/// finding the change already made is no error. An older leader ignores the attachment.
+/// finding the change already made is no error.
 pub(crate) const IDEMPOTENT: Bytes = Bytes::from_static(b"idempotent");
 const MAY_NOT_FLUSH: &str = "NOPERM deleting functions needs the write role; nothing was applied";
 

@@ -3,7 +3,8 @@
 //! Redis on x86-64 parses both numbers with `strtold`, adds them as 80-bit floats, and prints the
 //! sum with 17 decimals and without trailing zeros. This file reproduces each of those roundings.
 
-use super::natural::Natural;
+use num_bigint::BigUint;
+
 use crate::api::Rejection;
 
 /// Bits of the significand.
@@ -28,16 +29,16 @@ struct Float {
 pub(crate) fn add(left: &[u8], right: &[u8]) -> Result<String, Rejection> {
     let (left, right) = parse(left)?.zip(parse(right)?).ok_or(Rejection::NotFinite)?;
     let exponent = left.exponent.min(right.exponent);
-    let aligned = |it: Float| Natural::new(it.significand).times_two_to(it.exponent - exponent);
+    let aligned = |it: Float| times_two_to(it.significand.into(), it.exponent - exponent);
     let (first, second) = (aligned(left), aligned(right));
     let (is_negative, sum) = if left.is_negative == right.is_negative {
-        (left.is_negative, first.plus(&second))
-    } else if first.compare(&second).is_ge() {
-        (left.is_negative, first.minus(&second))
+        (left.is_negative, first + second)
+    } else if first >= second {
+        (left.is_negative, first - second)
     } else {
-        (right.is_negative, second.minus(&first))
+        (right.is_negative, second - first)
     };
-    let sum = round(&sum, &Natural::new(1), exponent).ok_or(Rejection::NotFinite)?;
+    let sum = round(&sum, &one(), exponent).ok_or(Rejection::NotFinite)?;
     Ok(print(Float { is_negative, ..sum }))
 }
 
@@ -59,20 +60,20 @@ fn parse_magnitude(text: &str) -> Option<Float> {
     let (digits, exponent) = text.split_once(marker).unwrap_or((text, "0"));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let exponent = parse_exponent(exponent).filter(|_| whole.len() + fraction.len() > 0)?;
-    let mut number = Natural::default();
-    for digit in whole.chars().chain(fraction.chars()) {
-        number.multiply_add(radix, digit.to_digit(radix)?);
-    }
-    if number.is_zero() {
+    let digit = |digit: char| u8::try_from(digit.to_digit(radix)?).ok();
+    let digits: Vec<u8> =
+        whole.chars().chain(fraction.chars()).map(digit).collect::<Option<_>>()?;
+    let number = BigUint::from_radix_be(&digits, radix)?;
+    if number == BigUint::ZERO {
         return Some(Float::default());
     }
-    let (one, places) = (Natural::new(1), i64::try_from(fraction.len()).ok()?);
+    let places = i64::try_from(fraction.len()).ok()?;
     let rounded = if radix == 16 {
-        round(&number, &one, exponent - 4 * places)
+        round(&number, &one(), exponent - 4 * places)
     } else {
         // Beyond this no digits bring the number back into range.
         let power = Some(exponent - places).filter(|power| power.abs() <= 11_000)?;
-        round(&number.times_ten_to(power), &one.times_ten_to(-power), 0)
+        round(&times_ten_to(number, power), &times_ten_to(one(), -power), 0)
     };
     rounded.filter(|number| number.significand > 0)
 }
@@ -92,35 +93,61 @@ pub(super) fn split_sign(text: &str) -> (bool, &str) {
 }
 
 /// The float nearest to `numerator / denominator * 2^scale`. `None` = it is too large.
-fn round(numerator: &Natural, denominator: &Natural, scale: i64) -> Option<Float> {
+fn round(numerator: &BigUint, denominator: &BigUint, scale: i64) -> Option<Float> {
     let scaled = |shift: i64| {
-        (numerator.clone().times_two_to(-shift), denominator.clone().times_two_to(shift))
+        (times_two_to(numerator.clone(), -shift), times_two_to(denominator.clone(), shift))
     };
     // The binary logarithm of the quotient, rounded down, is this or one less.
-    let estimate = numerator.bits() - denominator.bits();
+    let estimate = bits(numerator) - bits(denominator);
     let (top, bottom) = scaled(estimate);
-    let logarithm = estimate - i64::from(top.compare(&bottom).is_lt()) + scale;
-    if numerator.is_zero() || logarithm < EXPONENT_MIN - 2 {
+    let logarithm = estimate - i64::from(top < bottom) + scale;
+    if *numerator == BigUint::ZERO || logarithm < EXPONENT_MIN - 2 {
         return Some(Float::default());
     }
     let exponent = (logarithm + 1 - PRECISION).max(EXPONENT_MIN);
     let (top, bottom) = scaled(exponent - scale);
-    let significand = top.divide_rounding(&bottom);
-    let is_finite = Natural::new(significand).bits() + exponent <= EXPONENT_END;
+    let quotient = divide_rounding(&top, &bottom);
+    let is_finite = bits(&quotient) + exponent <= EXPONENT_END;
+    let significand = u128::try_from(quotient).expect("it has at most 65 bits");
     is_finite.then_some(Float { is_negative: false, significand, exponent })
 }
 
 fn print(number: Float) -> String {
-    let scaled = Natural::new(number.significand).times_ten_to(i64::from(DECIMALS));
-    let scaled = if number.exponent >= 0 {
-        scaled.times_two_to(number.exponent)
-    } else {
-        Natural::new(scaled.divide_rounding(&Natural::new(1).times_two_to(-number.exponent)))
-    };
-    let sign = if number.is_negative && !scaled.is_zero() { "-" } else { "" };
-    let digits = format!("{:0>width$}", scaled.into_decimal(), width = usize::from(DECIMALS) + 1);
+    let scaled = times_ten_to(number.significand.into(), DECIMALS.into());
+    let scaled = divide_rounding(
+        &times_two_to(scaled, number.exponent),
+        &times_two_to(one(), -number.exponent),
+    );
+    let sign = if number.is_negative && scaled != BigUint::ZERO { "-" } else { "" };
+    let digits = format!("{scaled:0width$}", width = usize::from(DECIMALS) + 1);
     let (whole, fraction) = digits.split_at(digits.len() - usize::from(DECIMALS));
     let fraction = fraction.trim_end_matches('0');
     let point = if fraction.is_empty() { "" } else { "." };
     format!("{sign}{whole}{point}{fraction}")
+}
+
+/// The quotient, rounded to the nearest integer, with ties to the even one.
+fn divide_rounding(dividend: &BigUint, divisor: &BigUint) -> BigUint {
+    let quotient = dividend / divisor;
+    let twice_rest = (dividend - &quotient * divisor) << 1_u8;
+    let rounds_up = twice_rest > *divisor || twice_rest == *divisor && quotient.bit(0);
+    quotient + u8::from(rounds_up)
+}
+
+/// A negative exponent changes nothing.
+fn times_two_to(number: BigUint, exponent: i64) -> BigUint {
+    number << exponent.max(0)
+}
+
+/// A negative exponent changes nothing.
+fn times_ten_to(number: BigUint, exponent: i64) -> BigUint {
+    number * BigUint::from(10_u8).pow(u32::try_from(exponent).unwrap_or(0))
+}
+
+fn bits(number: &BigUint) -> i64 {
+    number.bits().cast_signed()
+}
+
+fn one() -> BigUint {
+    BigUint::from(1_u8)
 }

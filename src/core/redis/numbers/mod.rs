@@ -2,7 +2,6 @@
 
 pub(crate) mod double;
 mod long_double;
-mod natural;
 
 pub(crate) use double::timeout_ms;
 pub(crate) use long_double::add as add_floats;

@@ -40,8 +40,7 @@
 //!   Nothing is applied.
 //! * `KEYS`, `SCAN`, `DBSIZE` and `RANDOMKEY` need a primary or a single-partition database.
 //! * `PUBLISH` is sent after the commit. A script that uses its result runs again once all nodes
-//!   have counted their subscribers. The result is 0 below feature level 5, and for a channel whose
-//!   name differs in every run.
+//!   have counted their subscribers. The result is 0 for a channel whose name differs in every run.
 //! * `TIME` stands still within a script, and the next script on its keys sees another microsecond.
 //!
 //! Where Redis passes a number that does not fit to C, as in `string.rep('x', 2^32)` or
@@ -83,8 +82,6 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use super::commands::{Command, read, write};
 use super::eval::Keyspace;
 use super::{Arguments, Refusal, Value, error};
-use crate::api::Capability;
-use crate::encoding::Hex;
 use sandbox::Script;
 
 /// The error for an EVALSHA of a script that is not cached. Clients then send the source.
@@ -108,9 +105,8 @@ pub(super) const COMMANDS: &[Command] = &[
     ),
     write("fcall", -3, function::call)
         .script()
-        .since(5)
         .says("function numkeys [key ...] [argument ...]", "runs a function of a stored library"),
-    read("fcall_ro", -3, function::call).script().since(5).says(
+    read("fcall_ro", -3, function::call).script().says(
         "function numkeys [key ...] [argument ...]",
         "like FCALL, for a function with the flag no-writes",
     ),
@@ -128,7 +124,7 @@ pub(crate) fn has_digest(arguments: Arguments<'_>) -> bool {
 
 /// The digest by which clients name a script.
 pub fn sha1_hex(source: &[u8]) -> String {
-    Hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, source).as_ref()).to_string()
+    hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, source))
 }
 
 /// Fails unless the source compiles.
@@ -153,11 +149,7 @@ fn call(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Result<Value, 
         return Err(error(NOT_READ_ONLY));
     }
     let (bucket, may_write) = (arguments.bucket, declared.unwrap_or(!is_read_only));
-    let mut result = Script { source, keys, arguments: values, bucket, may_write }.run(keyspace)?;
-    if !keyspace.supports(Capability::Resp3Results) {
-        result.remove_types();
-    }
-    Ok(result)
+    Script { source, keys, arguments: values, bucket, may_write }.run(keyspace)
 }
 
 /// Checks the number of keys that a call declares.

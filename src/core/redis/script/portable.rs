@@ -109,8 +109,7 @@ fn aliases_redis(tokens: &[Token<'_>]) -> bool {
 /// Whether the code of a library runs with the globals that Redis gives it.
 fn loads(body: &[u8]) -> bool {
     let nothing = Builder::new(PlacedBucket::default()).into_single(0);
-    let mut keyspace =
-        Keyspace::new(Environment::new(&nothing, 0, 0, u32::MAX), std::iter::empty());
+    let mut keyspace = Keyspace::new(Environment::new(&nothing, 0, 0), std::iter::empty());
     function::run_top_level(&mut keyspace, &[RESTRICTION.as_bytes(), body].concat()).is_ok()
 }
 

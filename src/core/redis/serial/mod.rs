@@ -55,7 +55,7 @@ impl SerialStore {
         };
         let undeclared = &mut |key: &Key| Some((key.clone(), stored(key)));
         let buckets = |id| Ok((PlacedBucket::new(id, false), u64::MAX));
-        let environment = Environment::new(&transaction, unix_ms, 0, u32::MAX);
+        let environment = Environment::new(&transaction, unix_ms, 0);
         let declared = transaction.keys.iter().map(|key| (key, stored(key)));
         let mut keyspace =
             Keyspace::new(environment, declared).with_keys(undeclared).with_buckets(&buckets);

@@ -20,7 +20,7 @@ const VALUES: [&str; 4] = [
 /// The numbers of the matching values and the warnings, or the error.
 fn outcome(syntax: Syntax, text: &str) -> String {
     let (query, language) = (TextQuery { syntax, text: text.to_owned() }, Language::default());
-    match parse_with(&query, language, Some(&schema_of(&VALUES))) {
+    match parse_with(&query, language, &schema_of(&VALUES)) {
         Ok((query, warnings)) => {
             let matches = |&at: &usize| query.matches(&Analyzed::of(&record(VALUES[at]), language));
             let found = (0..VALUES.len()).filter(matches).map(|at| at.to_string());

@@ -28,7 +28,7 @@ use crate::api::{Consistency, Fault, Op, Reply, Request, Variation, WriteContext
 use crate::causality::NodeId;
 use crate::hash::Key;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::{Seq, Ticket, byte};
 use crate::shard::view::{KeyPlacement, Path, Quorum};
 use crate::time::Mono;
@@ -83,7 +83,7 @@ impl Context<'_> {
     pub(crate) fn begin_available(&mut self, ticket: Ticket, request: &mut Request) {
         let at_one = Box::new(Request { level: Consistency::One, ..request.clone() });
         request.level = Consistency::Sloppy;
-        if planted(ExtraBug::AvailableNeedsMajority) {
+        if planted(Bug::AvailableNeedsMajority) {
             return;
         }
         if !self.may_degrade(&at_one) {
@@ -213,6 +213,8 @@ fn lacks_replicas(reply: &Reply) -> bool {
         reply,
         Reply::Fault(
             Fault::Unavailable { .. }
+                | Fault::KeyInUse
+                | Fault::DiskStalled { .. }
                 | Fault::Damaged { .. }
                 | Fault::TimedOut
                 | Fault::Stale { .. }

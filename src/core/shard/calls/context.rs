@@ -117,7 +117,7 @@ impl Context<'_> {
     pub(crate) fn send(&mut self, depends_on: Seq, to: NodeId, message: Message) {
         let shard = || match message.route() {
             Route::Partition(id) => self.partitions.shard_of(id),
-            Route::Shard(shard) => shard.0,
+            Route::Shard(shard) => shard.0 % self.partitions.shards(),
         };
         if self.view.is_me(to) && shard() == self.id.0 {
             self.loopback.push(depends_on, message);

@@ -10,13 +10,13 @@
 //! majority without it. Otherwise it could not vote, not even for the deletes that make room.
 
 use super::context::Context;
-use crate::api::{Cause, Fault, FaultReason};
-use crate::causality::{ActorExt, NodeId};
+use crate::api::{Cause, Fault};
+use crate::causality::NodeId;
 use crate::cluster::RollbackStatus;
 use crate::hash::PartitionId;
 use crate::limits::{BATCHES_BYTES_MAX, LOG_DISK_STALL_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::{ReplicaItem, Seq, bytes_of};
 use crate::shard::replica::{Condition, Duty};
 use crate::shard::view::Quorum;
@@ -92,7 +92,7 @@ impl Context<'_> {
             Condition::DiskFull => return Fault::DiskFull,
             Condition::MemoryFull => return Fault::OutOfMemory,
             Condition::Stalled => {
-                return FaultReason::DiskStalled { node: self.view.own_name() }.into_fault();
+                return Fault::DiskStalled { node: self.view.own_name() };
             }
             Condition::Starting | Condition::NoActor => {
                 "has just started and cannot accept writes yet"
@@ -166,7 +166,7 @@ impl Context<'_> {
     /// Refuses to lead a write while the disk hangs, unless its quorum needs this replica.
     pub(crate) fn check_disk(&self, quorum: Quorum<'_>) -> Result<(), Fault> {
         let Some(condition) = self.reason_to_avoid(Duty::LeadWrite) else { return Ok(()) };
-        if planted(ExtraBug::StalledReplicaLeads) {
+        if planted(Bug::StalledReplicaLeads) {
             return Ok(());
         }
         if self.is_needed_for(quorum) {
@@ -195,7 +195,7 @@ impl Context<'_> {
             || cause == Cause::Sync && items.iter().all(is_of_log))
             && self.is_needed_by_log(id)
             && used <= self.health.reserve_bytes;
-        if planted(ExtraBug::FullReplicaStaysBehind) {
+        if planted(Bug::FullReplicaStaysBehind) {
             draws = false;
         }
         if draws {

@@ -91,14 +91,14 @@ impl Wait {
 
 impl Held {
     /// Drops the waits that are over. Returns `false` if a partition has left the shard.
-    pub(crate) fn advance(&mut self, partitions: &Partitions, now: Mono) -> bool {
+    pub(crate) fn advance(&mut self, partitions: &Partitions) -> bool {
         while let Some(wait) = self.waits.last_mut() {
             let owned =
                 partitions.owned(wait.partition).filter(|owned| owned.since == wait.owned_since);
             let Some(owned) = owned else { return false };
             let are_known = match self.request {
                 HeldRequest::Read(_) => !owned.locks.is_unread,
-                HeldRequest::Ack(..) => !owned.may_lack_locks(now),
+                HeldRequest::Ack(..) => !owned.may_lack_locks(),
             };
             if wait.goes_on(owned, are_known) {
                 break;

@@ -2,14 +2,12 @@
 //! `consensus/client/` in the same step.
 
 use super::{Context, OperationId};
-use crate::api::collection::KindExt;
 use crate::api::deadline::Deadline;
 use crate::api::{
-    Attempt, Capability, Command, Condition, Consistency, Fault, Known, Op, Rejection, Reply,
-    Request, RequestId, Settled, WriteContext, needs_level,
+    Attempt, Command, Condition, Consistency, Fault, Known, Op, Rejection, Reply, Request,
+    RequestId, Settled, WriteContext,
 };
 use crate::causality::{Object, PartitionClock, decode_context};
-use crate::cluster::LayoutExt;
 use crate::hash::{Key, PartitionId};
 use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::shard::protocol::consensus::{Job, Registration, Task};
@@ -177,9 +175,8 @@ pub(crate) fn ask_for_outcome(
     left_ms: u32,
     plain: Option<Settled>,
 ) {
-    let has_log = cx.view.supports(Capability::Consensus);
     match (cx.view.place(&key), plain) {
-        (_, Some(plain)) if !has_log || plain.known == Known::Applied => {
+        (_, Some(plain)) if plain.known == Known::Applied => {
             cx.answer(origin, Seq(0), Reply::Outcome(plain));
         }
         (Ok(place), plain) => {
@@ -196,27 +193,7 @@ pub(crate) fn build_job(
     origin: Origin,
     request: Request,
 ) -> Result<(PartitionId, Box<Job>), Fault> {
-    let layout = cx.view.upgraded_layout(Capability::Consensus, "a conditional write")?;
-    if let Op::Conditional(command) = &request.op
-        && let Command::SetCollection { kind, .. } = **command
-        && kind.feature_level() > layout.feature_level
-    {
-        // An older leader could not decode the job.
-        return Err(needs_level(format!("a value of type {}", kind.name()), kind.feature_level()));
-    }
-    if let Op::Conditional(command) = &request.op
-        && matches!(**command, Command::GetPart(_) | Command::SetPart(_))
-        && !layout.supports(Capability::PagedCollections)
-    {
-        return Err(Capability::PagedCollections.refusal("a collection in parts"));
-    }
-    if let Op::Conditional(command) = &request.op
-        && let Command::Snapshot(snapshot) = &**command
-        && !layout.supports(snapshot.capability())
-    {
-        return Err(snapshot.capability().refusal("a snapshot"));
-    }
-    let assigns_ids = layout.supports(Capability::RecentResults);
+    let layout = cx.view.require_layout()?;
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
     let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
     let partition = place_all(cx, origin, &request.op)?;
@@ -246,7 +223,7 @@ pub(crate) fn build_job(
     let is_write = command.is_write();
     let wants_more = is_write && copies.size() > Quorum::majority(replicas).size();
     let copies = if wants_more { byte(copies.size()) } else { u8::from(!cx.view.has_primary()) };
-    let own_id = || (is_write && assigns_ids).then(|| cx.new_request_id());
+    let own_id = || is_write.then(|| cx.new_request_id());
     let id = request.request_id.filter(|_| is_write).or_else(own_id);
     let job = Job {
         task: Task::Run(command),
@@ -277,7 +254,7 @@ fn place_all(cx: &mut Context<'_>, origin: Origin, op: &Op) -> Result<PartitionI
 
 /// The command that does what an operation does. The log leaves no siblings, so a write replaces
 /// every version whatever its context says.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "the caller has matched the operation")]
 fn command(op: Op, partition: PartitionId) -> Result<Command, Fault> {
     if let Op::Put { context: WriteContext::Token(token), .. }
     | Op::Delete { context: WriteContext::Token(token), .. } = &op

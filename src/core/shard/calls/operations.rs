@@ -10,7 +10,6 @@
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use super::context::Context;
 use super::pause::Pause;
@@ -19,7 +18,7 @@ use crate::shard::protocol::{CallId, Message, ShardId};
 use crate::time::Mono;
 
 /// A request or a background job that waits for other shards.
-pub(crate) trait Operation: ShardState {
+pub(crate) trait Operation: Any + Debug + Send {
     /// The state of the operation's feature, which the router passes with each event; `()` if none
     /// is needed.
     type Owner: Any;
@@ -51,7 +50,7 @@ pub(crate) enum Event {
 }
 
 /// An [`Operation`] of any type, as the router sees it.
-pub(crate) trait AnyOperation: ShardState {
+pub(crate) trait AnyOperation: Any + Debug + Send {
     /// The type of the operation's [`Operation::Owner`].
     fn owner(&self) -> TypeId;
 
@@ -64,11 +63,6 @@ pub(crate) trait AnyOperation: ShardState {
         event: Event,
     );
 }
-
-/// The bounds on trait objects within a shard, which keep the auto traits of the released `Shard`.
-pub(crate) trait ShardState: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {}
-
-impl<S: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe> ShardState for S {}
 
 impl<O: Operation> AnyOperation for O {
     fn owner(&self) -> TypeId {

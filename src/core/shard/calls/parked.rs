@@ -5,9 +5,9 @@
 //! had no effect yet: it either reruns from the start or times out.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt::Debug;
 
 use super::context::Context;
-use super::operations::ShardState;
 use crate::api::deadline::Deadline;
 use crate::api::{Holding, Reply, Request};
 use crate::causality::{NodeId, PartitionClock};
@@ -43,7 +43,7 @@ pub(crate) enum Waiting {
 }
 
 /// A request that keeps what it has read while it waits for a key.
-pub(crate) trait Suspended: ShardState {
+pub(crate) trait Suspended: Debug + Send {
     /// The time that the request had left when it was parked, in milliseconds.
     fn left_ms(&self) -> u32;
 
@@ -270,7 +270,7 @@ pub(crate) fn refuse_waiting(cx: &mut Context<'_>, waiting: Waiting, why: Nack) 
 }
 
 /// Tells the sender of a request that it was refused. Responses are dropped.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "only requests are refused")]
 pub(crate) fn refuse_message(cx: &mut Context<'_>, from: NodeId, message: &Message, why: Nack) {
     let no_page = |call| {
         let (items, known) = (Vec::new(), PartitionClock::new());

@@ -1,10 +1,10 @@
 //! The timestamps of writes, by the rules in `replica/clocks.rs`.
 
 use super::context::Context;
-use crate::api::{Capability, Expiry, Fault, Op};
+use crate::api::{Expiry, Fault, Op};
 use crate::hash::Key;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::replica::Duty;
 use crate::time::Hlc;
 
@@ -12,7 +12,10 @@ impl Context<'_> {
     /// The timestamp for a write that this shard leads.
     pub(crate) fn timestamp(&mut self) -> Hlc {
         let hlc = self.clocks.hybrid.tick(self.now);
-        if self.follows_fastest_clock() { hlc.max(self.clocks.write.read(self.now)) } else { hlc }
+        if planted(Bug::SetTrustsOwnClock) {
+            return hlc;
+        }
+        hlc.max(self.clocks.write.read(self.now))
     }
 
     /// Takes the timestamp of a replicated write. Returns whether it is near the wall clock.
@@ -23,16 +26,10 @@ impl Context<'_> {
 
     /// Whether a write of this key must read a majority to be sure of having the latest timestamp.
     pub(crate) fn is_timestamp_uncertain(&self, key: &Key) -> bool {
-        self.clocks.write.is_unsure(self.now.mono)
-            && self.follows_fastest_clock()
-            && self.view.orders_writes(key)
-    }
-
-    fn follows_fastest_clock(&self) -> bool {
-        if planted(ExtraBug::SetTrustsOwnClock) {
+        if planted(Bug::SetTrustsOwnClock) {
             return false;
         }
-        self.view.supports(Capability::OrderedWrites)
+        self.clocks.write.is_unsure(self.now.mono) && self.view.orders_writes(key)
     }
 
     /// Refuses to lead a write that depends on a suspect clock. Another replica may lead it.

@@ -1,4 +1,4 @@
-//! A delete of a key that a majority agrees is absent, which from feature level 5 on is a read.
+//! A delete of a key that a majority agrees is absent, which is only a read.
 //!
 //! Such a delete would store only the context that the leader has read, and a majority has that
 //! context already. The context covers no write that only the other replicas have seen, so such a
@@ -20,7 +20,7 @@
 use crate::api::{Command, Condition, Reply};
 use crate::causality::{Object, VersionVector, encode_context};
 use crate::hash::PartitionId;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::Copies;
 use crate::shard::protocol::consensus::{Job, Task};
 use crate::shard::replication::write;
@@ -32,7 +32,7 @@ pub(super) const REPLY: Reply = Reply::Unchanged { existed: false, shown: None }
 /// Whether a job is a delete that need not be written if its keys are absent.
 pub(super) fn may_be_read(job: &Job) -> bool {
     let mut needs_one_copy = matches!(job.copies, Copies::Any(..=1));
-    if planted(ExtraBug::AbsentDeleteNeverWritten) {
+    if planted(Bug::AbsentDeleteNeverWritten) {
         needs_one_copy = true;
     }
     is_delete(&job.task)

@@ -4,15 +4,15 @@
 //! to add to what the leader read, a majority read would have given the same result.
 
 use super::env::Env;
-use crate::causality::{ActorExt, Dot, Object, VersionVector};
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::causality::{Dot, Object, VersionVector};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::consensus::{Basis, KeyBasis};
 
 /// Whether this replica agrees. `None` = records are on their way from the disk, and the next
 /// call goes on after the keys that are `checked`.
 pub(super) fn check(basis: &Basis, env: &mut Env<'_, '_>, checked: &mut usize) -> Option<bool> {
-    if planted(ExtraBug::FollowerSkipsCheck) || planted(Bug::LogWithoutMajorityRead) {
+    if planted(Bug::FollowerSkipsCheck) || planted(Bug::LogWithoutMajorityRead) {
         return Some(true);
     }
     let mut waiting = 0;

@@ -8,7 +8,6 @@ use super::log::stored::value_bytes_min;
 use super::page_cache::PageCache;
 use super::quorums::Quorums;
 use super::snapshots::Snapshots;
-use crate::api::Capability;
 use crate::causality::{Dot, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::BATCH_KEYS_MAX;
@@ -86,12 +85,12 @@ impl Env<'_, '_> {
     /// a write outside the log can supersede an undecided round (`causality/rounds.rs`).
     #[inline(always)]
     pub(super) fn names_rounds(&self) -> bool {
-        !self.quorums.has_primary && self.cx.view.supports(Capability::NamedRounds)
+        !self.quorums.has_primary
     }
 
     /// The length from which a vote shares a payload with the record that applies it.
-    pub(super) fn value_bytes_min(&self) -> Option<usize> {
-        value_bytes_min(self.cx.view, Some(self.page_bytes))
+    pub(super) fn value_bytes_min(&self) -> usize {
+        value_bytes_min(Some(self.page_bytes))
     }
 
     /// Where this replica notes the rounds that it hears of, if they have names.

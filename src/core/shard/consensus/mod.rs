@@ -103,9 +103,8 @@ mod undo;
 use std::collections::BTreeSet;
 use std::mem;
 
-use crate::api::{Capability, Replication};
+use crate::api::Replication;
 use crate::causality::NodeId;
-use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, LOG_QUEUE_REQUESTS_MAX};
 use crate::marks::sometimes;
@@ -305,7 +304,7 @@ impl Consensus {
 
     /// There is a new view: partitions may have come or gone, and leaders may be unreachable.
     pub(crate) fn on_view(&mut self, cx: &mut Context<'_>) {
-        if !cx.view.supports(Capability::Consensus) {
+        if !cx.view.has_layout() {
             return;
         }
         let has_started = mem::replace(&mut self.has_started, true);
@@ -321,8 +320,7 @@ impl Consensus {
             // A stored record may say that this replica must ask for its vote.
             let is_unread = !has_started && cx.table.count(partition, ACCEPTOR_BUCKET) > 0;
             if is_unread
-                && (quorums.has_doubts()
-                    || quorums.recovers_guards() && cx.view.supports(Capability::NamedRounds))
+                && quorums.recovers_guards()
                 && let Some(owned) = cx.partitions.owned_mut(partition)
             {
                 owned.doubt.is_total = true;
@@ -463,7 +461,6 @@ impl Consensus {
 /// The quorums of a partition's log, if this shard is one of its replicas.
 #[inline(always)]
 fn log_quorums<'a>(cx: &Context<'a>, partition: PartitionId) -> Option<Quorums<'a>> {
-    cx.view.layout().filter(|layout| layout.supports(Capability::Consensus))?;
     let (quorums, me) = (Quorums::of(cx.view, partition)?, cx.view.me()?);
     let is_member =
         quorums.current.contains(&me) || quorums.target.is_some_and(|target| target.contains(&me));

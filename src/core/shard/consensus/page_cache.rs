@@ -15,7 +15,7 @@ use bytes::Bytes;
 use crate::api::collection::paged::{PageId, StoredPage};
 use crate::causality::Dot;
 use crate::hash::PartitionId;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::consensus::{Ballot, EntryId};
 
 /// The approximate memory of a page besides its contents: its slot, and the headers of its buffers.
@@ -107,7 +107,7 @@ impl PageCache {
 
     /// Drops the pages of a partition.
     pub(super) fn forget(&mut self, partition: PartitionId) {
-        if planted(ExtraBug::StalePagesKept) {
+        if planted(Bug::StalePagesKept) {
             return;
         }
         if self.positions.remove(&partition).is_none() {

@@ -12,12 +12,11 @@ use bytes::Bytes;
 
 use super::env::Env;
 use super::page_cache::WrittenPages;
-use crate::api::Capability;
 use crate::api::collection::paged::{Miss, PageId, Patched, StoredPage, next_patch};
-use crate::causality::{ActorExt, Object};
+use crate::causality::Object;
 use crate::hash::{Key, Token};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::{PAGE_BUCKET, spread};
 use crate::shard::replica::is_in_index;
@@ -155,11 +154,9 @@ impl Env<'_, '_> {
 
     /// Puts the pages that a round has written into the cache, and returns their records.
     pub(super) fn seal_pages(&mut self, written: WrittenPages) -> Pages {
-        let (mut records, has_patches) =
-            (Pages::new(), self.cx.view.supports(Capability::PagePatches));
+        let mut records = Pages::new();
         for (id, page) in written {
-            let (patch_id, bytes) =
-                (id.patch().filter(|_| has_patches), page.as_ref().map(StoredPage::bytes));
+            let (patch_id, bytes) = (id.patch(), page.as_ref().map(StoredPage::bytes));
             let patch = patch_id.and(bytes).and_then(|bytes| self.patch_to(id, bytes));
             sometimes!("a change of a page was written as a patch", patch.is_some());
             if patch.is_none() {
@@ -189,7 +186,7 @@ impl Env<'_, '_> {
 
     fn has_patch(&mut self, patch_id: PageId) -> bool {
         let token = self.page_key(patch_id).token;
-        if planted(ExtraBug::PatchOutlivesPage) {
+        if planted(Bug::PatchOutlivesPage) {
             return false;
         }
         is_in_index(self.cx.table, token)

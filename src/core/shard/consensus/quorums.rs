@@ -36,10 +36,9 @@
 //! every old owner, or a dead one could never be removed. If both sets have at least three
 //! replicas, one failure thus leaves a quorum in every stage.
 
-use crate::api::Capability;
 use crate::causality::NodeId;
+use crate::cluster::Layout;
 use crate::cluster::ring::Stage;
-use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
 use crate::shard::protocol::Copies;
 use crate::shard::protocol::consensus::Ballot;
@@ -133,15 +132,10 @@ impl<'a> Quorums<'a> {
         !self.has_primary && !self.is_single()
     }
 
-    /// Whether the replica set is not changing, and all nodes know the short ways to a decision.
+    /// Whether the replica set is not changing, so that a leader may take the short ways to a
+    /// decision, and may reply while only the votes show a write.
     pub(super) fn allows_shortcuts(&self) -> bool {
-        self.layout.supports(Capability::ConsensusShortcuts) && !self.is_changing
-    }
-
-    /// Whether a leader may reply while only the votes show a write. It may not during a ring
-    /// change: a node may have missed an upgrade since that began, and its reads ignore votes.
-    pub(super) fn allows_early_replies(&self) -> bool {
-        self.allows_shortcuts() && self.layout.stage().is_none()
+        !self.is_changing
     }
 
     #[inline(always)]

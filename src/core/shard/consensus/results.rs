@@ -33,10 +33,9 @@ use crate::api::{Command, Fault, Known, Reply, RequestId, Settled, Subcode};
 use crate::bounds::Bound;
 use crate::causality::{Actor, Dot, Object};
 use crate::hash::{Fingerprint, Key, Token, fold};
-use crate::legacy;
 use crate::limits::{LOG_RESULT_MS_MIN, TIMEOUT_MS_MAX};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::consensus::{Head, Job, Task, Window};
 use crate::shard::protocol::steps::RequestName;
@@ -76,7 +75,7 @@ enum Kind {
     Batch,
     /// OUTCOME reported the id as not applied, so it never may be.
     Fenced,
-    /// A transaction across partitions has committed. Written from feature level 5 on.
+    /// A transaction across partitions has committed.
     Spanning,
 }
 
@@ -115,7 +114,6 @@ pub(super) struct RoundResults<'a> {
     cache: &'a ResultCache,
     recent: &'a RecentResults,
     head: &'a Head,
-    uses_recent: bool,
     /// The leader's clock.
     unix_ms: u64,
     /// The results for the entry's record.
@@ -282,17 +280,15 @@ impl ResultCache {
 }
 
 impl<'a> RoundResults<'a> {
-    /// The results of a round that follows the entry `head`. With `uses_recent`, those of a
-    /// coordinator's first attempts need no record.
+    /// The results of a round that follows the entry `head`.
     #[inline(always)]
     pub(super) fn new(
         cache: &'a ResultCache,
         recent: &'a RecentResults,
         (head, unix_ms): (&'a Head, u64),
-        uses_recent: bool,
     ) -> Self {
         let (fresh, carried) = Default::default();
-        Self { cache, recent, head, uses_recent, unix_ms, fresh, carried }
+        Self { cache, recent, head, unix_ms, fresh, carried }
     }
 
     /// Whether these results need no entry of their own.
@@ -303,7 +299,7 @@ impl<'a> RoundResults<'a> {
     /// The reply that a write gets without being evaluated, because of its id.
     pub(super) fn replay(&self, job: &Job) -> Option<Reply> {
         let mut reply = self.stored_reply(job)?;
-        legacy::decode_log_reply(&job.task, &mut reply);
+        reply.restore_result(job.task.command()?);
         Some(reply)
     }
 
@@ -393,7 +389,7 @@ impl<'a> RoundResults<'a> {
             }
             Some(_) => (Known::NotApplied, "it changed nothing, and no retry of it will"),
             None if self.may_have_dropped(id) == Some(false) => {
-                let reply = encode(&Reply::Fault(Fault::RequestIdRefused { request_id: id }));
+                let reply = Reply::Fault(Fault::RequestIdRefused { request_id: id }).to_stored();
                 self.fresh
                     .insert(result_key, StoredResult { kind: Kind::Fenced, fingerprint: 0, reply });
                 (Known::NotApplied, "no replica knows of it, and none will take it any more")
@@ -408,17 +404,17 @@ impl<'a> RoundResults<'a> {
         let (Some(id), Some(command)) = (job.id, job.task.command()) else { return };
         // Two replicas may each submit a forwarded delete at `local` as a first attempt.
         let may_have_rival = job.is_retry || matches!(job.task, Task::RunBefore(..));
-        if self.uses_recent && job.has_node_id() && !may_have_rival {
+        if job.has_node_id() && !may_have_rival {
             if !reply.has_written() {
                 return;
             }
             if !is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX) {
-                return self.carried.push((id, encode(reply)));
+                return self.carried.push((id, reply.to_stored()));
             }
         }
         // A coordinator acts on one reply only, so its retry gets the complete reply.
         let for_retries = commands::reply_for_retries(command, reply).filter(|_| id.is_given());
-        let reply = encode(for_retries.as_ref().unwrap_or(reply));
+        let reply = for_retries.as_ref().unwrap_or(reply).to_stored();
         let result = StoredResult { kind: kind(command), fingerprint: fingerprint(command), reply };
         self.fresh.insert(result_key(id, command), result);
     }
@@ -438,7 +434,7 @@ impl<'a> RoundResults<'a> {
 
     /// The result of a coordinator's first attempt.
     fn in_memory(&self, id: RequestId) -> Option<Reply> {
-        if planted(ExtraBug::LogRetryAppliedTwice) {
+        if planted(Bug::LogRetryAppliedTwice) {
             return None;
         }
         if id.is_given() {
@@ -480,7 +476,7 @@ pub(super) fn requests_in(item: &ReplicaItem) -> Vec<(Dot, RequestId)> {
 }
 
 fn decode(reply: &[u8], request_id: RequestId) -> Reply {
-    postcard::from_bytes(reply).unwrap_or_else(|error| {
+    Reply::from_stored(reply).unwrap_or_else(|error| {
         let detail = format!("its first result cannot be read: {error}");
         Reply::Fault(Fault::OutcomeUnknown { request_id, detail })
     })
@@ -525,7 +521,7 @@ fn fingerprint(command: &Command) -> u64 {
         fingerprint.add(suffix);
     } else if let Command::Transaction(transaction) = command {
         fingerprint.add(&encode(&(transaction.bucket, transaction.is_block)));
-        for statement in &*legacy::transaction::statements(transaction) {
+        for statement in &*transaction.fingerprinted_statements() {
             fingerprint.add(&encode(&(&statement.frame, &statement.marks)));
         }
     } else {
@@ -537,7 +533,6 @@ fn fingerprint(command: &Command) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::transaction::{Broadcast, Scope};
     use crate::redis::{Evaluated, Value};
     use crate::shard::protocol::consensus::Ballot;
     use crate::shard::protocol::consensus::EntryId;
@@ -551,10 +546,11 @@ mod tests {
             (1_800_000_000_000, ResultCache::default(), RecentResults::default());
         let (id, dot) = (EntryId { ballot: Ballot::default(), index: 1 }, Dot::default());
         let head = Head { id, parent: None, before: dot, last: dot, window: Window::default() };
-        let mut results = RoundResults::new(&cache, &recent, (&head, now_ms), true);
+        let mut results = RoundResults::new(&cache, &recent, (&head, now_ms));
         let (id, reply) = (RequestId::of_node(now_ms, 7), Evaluated::of(Value::ok()).into_reply());
-        results.carried.push((id, encode(&reply)));
-        let command = Command::Broadcast(Broadcast { scope: Scope::Shard, notices: Vec::new() });
+        results.carried.push((id, reply.to_stored()));
+        // A transaction without statements.
+        let command = Command::Transaction(postcard::from_bytes(&[0; 32]).unwrap());
         let job = Job {
             task: Task::Run(command),
             id: Some(id),
@@ -587,7 +583,7 @@ mod tests {
         let head = Head { id, parent: None, before: dot, last: dot, window: Window::default() };
         let is_unknown = |recent_gap: Option<Mono>, id: RequestId| {
             let cache = ResultCache { gap_ms: now_ms, recent_gap, ..ResultCache::default() };
-            RoundResults::new(&cache, &recent, (&head, now_ms), true).may_have_dropped(id)
+            RoundResults::new(&cache, &recent, (&head, now_ms)).may_have_dropped(id)
         };
         for lead_ms in [1, 10_000, 29_000, 3_600_000] {
             let id = RequestId::of_node(now_ms + lead_ms, 7);

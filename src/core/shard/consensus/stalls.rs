@@ -101,7 +101,7 @@ impl Stalls {
 
 /// Whether a fault says that the log did not get to a request, instead of turning it down.
 fn is_silence(fault: &Fault) -> bool {
-    matches!(fault, Fault::Unavailable { .. } | Fault::OutcomeUnknown { .. } | Fault::TimedOut)
+    fault.is_unavailable() || matches!(fault, Fault::OutcomeUnknown { .. } | Fault::TimedOut)
 }
 
 #[cfg(test)]

@@ -8,9 +8,8 @@ use bytes::Bytes;
 use super::Shard;
 use crate::api::collection::Kind;
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Expiry, Policy, Reply, RequestId, databases};
+use crate::api::{Expiry, Policy, Reply, RequestId, databases};
 use crate::causality::{Entry, Object};
-use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
@@ -52,8 +51,7 @@ impl Shard {
             return false;
         };
         self.shared.clocks.advance(now);
-        layout.supports(Capability::OrderedWrites)
-            && !view.has_primary()
+        !view.has_primary()
             && view.refused.is_none()
             && !self.features.bootstrap.is_awaited
             && self.features.evictor.is_off(view)

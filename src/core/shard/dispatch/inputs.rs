@@ -9,7 +9,7 @@ use super::disk_queue::{DiskQueue, Write};
 use super::observers::Observers;
 use crate::api::Request;
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
+use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::Token;
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
@@ -494,9 +494,6 @@ impl Features {
             before.is_some_and(|view| view.recall == RollbackStatus::Asking);
         let is_checking_rollback = view.recall == RollbackStatus::Asking;
         let before = before.and_then(|view| view.layout.as_deref());
-        if let Some((before, now)) = before.zip(view.layout.as_deref()) {
-            mark_upgrade(before, now);
-        }
         let is_new_ring = before.map_or(0, Layout::ring_epoch) != cx.view.ring_epoch();
         if let Some(before) = before.filter(|_| is_new_ring) {
             ownership::renumber_replicas(cx, &mut self.anti_entropy, before);
@@ -616,15 +613,5 @@ fn answered_call(message: &Message) -> Option<CallId> {
         survey.answered_call()
     } else {
         None
-    }
-}
-
-fn mark_upgrade(before: &Layout, now: &Layout) {
-    if before.feature_level < now.feature_level {
-        sometimes!("a shard was upgraded from level 1", before.feature_level == 1);
-        sometimes!("a shard was upgraded from level 2", before.feature_level == 2);
-        sometimes!("a shard was upgraded from level 3", before.feature_level == 3);
-        sometimes!("a shard was upgraded from level 4", before.feature_level == 4);
-        sometimes!("a shard was upgraded during a ring change", now.is_changing());
     }
 }

@@ -434,9 +434,9 @@ impl Shard {
             || self.shared.health.is_stopping
     }
 
-    /// The length from which the store may share payloads; `None` below feature level 5.
-    pub(crate) fn value_bytes_min(&self) -> Option<usize> {
-        value_bytes_min(&self.shared.view, self.features.consensus.page_bytes)
+    /// The length from which the store may share payloads.
+    pub(crate) fn value_bytes_min(&self) -> usize {
+        value_bytes_min(self.features.consensus.page_bytes)
     }
 
     pub(crate) fn has_evicting_buckets(&self) -> bool {
@@ -547,9 +547,9 @@ impl Shard {
         self.features.ring.take_report()
     }
 
-    /// The feature level of the current view, if that has a layout.
-    pub fn feature_level(&self) -> Option<u32> {
-        self.shared.view.layout().map(|layout| layout.feature_level)
+    /// Whether the current view has a layout.
+    pub fn has_layout(&self) -> bool {
+        self.shared.view.has_layout()
     }
 
     /// The ring epoch of the current view.

@@ -1,8 +1,8 @@
 //! Refuses a request that exceeds a plain batch, where the consensus logs cannot take it either.
 
 use crate::api::size::Size;
-use crate::api::{Capability, Fault, Op};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::{Fault, Op};
+use crate::cluster::Layout;
 use crate::limits::TRANSACTION_KEY_BYTES;
 use crate::shard::calls::Context;
 
@@ -17,7 +17,7 @@ pub(super) fn check(cx: &Context<'_>, layout: &Layout, op: &Op) -> Result<(), Fa
     }
     // A batch must add siblings there, and a log would replace them.
     let adds_siblings = matches!(op, Op::Batch { .. }) && layout.allows_mult(bucket);
-    if adds_siblings || !layout.supports(Capability::SpanningTransactions) {
+    if adds_siblings {
         return Err(size.refusal());
     }
     let needed = size.keys * TRANSACTION_KEY_BYTES + size.bytes;

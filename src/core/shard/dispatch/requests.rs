@@ -4,12 +4,11 @@ use super::inputs::Features;
 use crate::api::size::Size;
 use crate::api::transaction::Notice;
 use crate::api::{
-    Broadcast, Capability, Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply,
-    Request, functions_bucket,
+    Broadcast, Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply, Request,
 };
 use crate::causality::NodeId;
 use crate::cluster::RefusedRequests;
-use crate::hash::{BucketId, PartitionId};
+use crate::hash::PartitionId;
 use crate::limits::TIMEOUT_MS_MAX;
 use crate::redis::{Evaluated, Refusal, Value};
 use crate::shard::calls::{Context, Queue, Waiting};
@@ -131,7 +130,7 @@ impl Features {
     }
 
     /// Coordinates a write that another shard forwarded to this replica.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only writes are forwarded")]
     pub(crate) fn on_forward(
         cx: &mut Context<'_>,
         from: NodeId,
@@ -194,7 +193,7 @@ fn settle(cx: &Context<'_>, request: &mut Request) -> Result<(), Fault> {
     layout.buckets.apply_policy(request)?;
     cx.view.resolve_level(request);
     levels::raise_write(cx.view, request);
-    check_database(cx.view, request)
+    Ok(())
 }
 
 /// Leads the write of one key, which its sender has placed in `partition`.
@@ -220,25 +219,6 @@ fn check_session(view: &ShardView, request: &Request) -> Result<(), Fault> {
     }
     let text = String::from("the session token belongs to another cluster");
     Err(Fault::BadSession { text })
-}
-
-/// Refuses a write to a numbered database while nodes of the first release may be members, and
-/// the keys of the functions while older nodes do not know their bucket.
-fn check_database(view: &ShardView, request: &Request) -> Result<(), Fault> {
-    let Some(layout) = view.layout().filter(|_| !view.supports(Capability::Functions)) else {
-        return Ok(());
-    };
-    let is_implicit = |bucket: BucketId| !bucket.is_internal() && !layout.buckets.has(bucket);
-    if request.op.bucket().is_some_and(|bucket| bucket == functions_bucket() && is_implicit(bucket))
-    {
-        let is_keyless =
-            matches!(&request.op, Op::Conditional(command) if command.keys().next().is_none());
-        return if is_keyless { Ok(()) } else { Err(Fault::NoBucket) };
-    }
-    if request.op.is_write() && request.op.bucket().is_some_and(is_implicit) {
-        view.upgraded_layout(Capability::Databases, "a write to the databases 1 to 15")?;
-    }
-    Ok(())
 }
 
 /// Starts a request that has waited for the consensus log, or that the log has refused.

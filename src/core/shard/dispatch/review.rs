@@ -49,7 +49,8 @@ impl Shard {
         });
         let put_wait = cx.stalled_since().map(|since| (cx.loopback.durable().0, since));
         ShardStatus {
-            has_data: cx.partitions.iter().any(|partition| !partition.clock().is_empty()),
+            has_data: cx.partitions.iter().any(|partition| !partition.clock().is_empty())
+                || layout.is_none() && self.features.ownership.has_stored_events(),
             flushes: self.features.flushes.report(&cx),
             has_database_0: first.is_some_and(|id| cx.partitions.belongs_here(id)),
             database_0_leader: only
@@ -64,29 +65,26 @@ impl Shard {
             disk_wait: put_wait.or_else(|| cx.reads_stalled_since().map(|since| (since.0, since))),
         }
     }
-}
 
-#[easy_ext::ext(ShardLocksExt)]
-pub impl Shard {
     /// The intents that lock keys at this shard. O(partitions).
-    fn locking_intents(&self) -> Vec<(PartitionId, LockingIntent)> {
+    pub fn locking_intents(&self) -> Vec<(PartitionId, LockingIntent)> {
         let all = self.shared.partitions.iter();
         all.flat_map(|owned| owned.locks.intents().map(move |intent| (owned.id(), intent)))
             .collect()
     }
 
     /// Whether an intent or a guard keeps reads of this token waiting.
-    fn has_lock(&self, id: PartitionId, token: Token) -> bool {
+    pub fn has_lock(&self, id: PartitionId, token: Token) -> bool {
         self.shared.partitions.owned(id).is_some_and(|owned| owned.locks.cover(Keys::At(token)))
     }
 
     /// Whether this replica waits to be readmitted as a voter of a partition's log.
-    fn lacks_vote(&self, id: PartitionId) -> bool {
+    pub fn lacks_vote(&self, id: PartitionId) -> bool {
         self.features.consensus.lacks_vote(id)
     }
 
     /// Whether this shard of the owner's node still coordinates the owner's transaction.
-    fn runs(&self, owner: Owner) -> bool {
+    pub fn runs(&self, owner: Owner) -> bool {
         self.shared.operations.has_caller(owner.call())
     }
 }

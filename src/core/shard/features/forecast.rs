@@ -10,11 +10,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::eviction::levels;
-use crate::api::{Capability, Consistency, Expiry, Op, Request, WriteContext};
+use crate::api::{Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutExt, View};
+use crate::cluster::{Layout, View};
 use crate::hash::{BucketId, PartitionId};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::replica::{Condition, Duty};
 use crate::shard::view::conversion::check_request;
 use crate::shard::view::plan::{Facts, plan};
@@ -75,7 +75,7 @@ impl<'a> Forecast<'a> {
         let [read, _] = self.samples(bucket);
         let checked =
             check_request(self.layout, &read).and_then(|()| self.view.check_placement(&read.op));
-        if planted(ExtraBug::HealthIgnoresPause) {
+        if planted(Bug::HealthIgnoresPause) {
             return false;
         }
         checked.is_err()
@@ -95,7 +95,7 @@ impl<'a> Forecast<'a> {
 
     /// For the commands that always use the consensus log.
     pub(crate) fn of_logs(&self) -> Option<Shortage> {
-        self.shortage(&[Need::Log], &|_| self.layout.supports(Capability::Consensus))
+        self.shortage(&[Need::Log], &|_| true)
     }
 
     /// For reads and writes at the level of a bucket's policy.

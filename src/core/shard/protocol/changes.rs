@@ -8,7 +8,7 @@ use crate::api::changes::KeyFilter;
 use crate::causality::{NodeId, NodeTag, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 
-/// A message of the change feed. Sent from feature level 3 on.
+/// A message of the change feed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangesMessage(pub(crate) Envelope);
 
@@ -25,7 +25,7 @@ pub(crate) enum Envelope {
     /// A consumer is following the feed, so the node should keep its journals; `None` reaches all
     /// of its shards.
     Keep(Option<ShardId>),
-    /// A backup waits for the events that the sender's clock lacks. Sent from feature level 5 on.
+    /// A backup waits for the events that the sender's clock lacks.
     Repair(PartitionId, PartitionClock),
 }
 
@@ -83,7 +83,7 @@ impl ChangesMessage {
             }
             Envelope::Answer { call, .. } | Envelope::Wake { call } => Route::Shard(call.shard()),
             Envelope::Repair(id, _) => Route::Partition(*id),
-            Envelope::Keep(shard) => Route::of_request_to(shard.unwrap_or_default()),
+            Envelope::Keep(shard) => Route::Shard(shard.unwrap_or_default()),
         }
     }
 }

@@ -23,6 +23,6 @@ pub(crate) enum Selection {
         from: u16,
         limit: usize,
     },
-    /// The number of members instead of any chunk. It needs feature level 5.
+    /// The number of members instead of any chunk.
     Count,
 }

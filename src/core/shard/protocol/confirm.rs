@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::ShardId;
 use super::message::{CallId, Route};
 use crate::causality::{Actor, Dot, Dots, Object};
-use crate::hash::{BucketId, HashedKey, Key, Token, fold};
+use crate::hash::{BucketId, Key, Token, fold};
 
 /// The room for a typical key with one version, in bytes.
 const PACKED_BYTES_LIKELY: usize = 80;
 
-/// A request to confirm versions, or its response. Sent from feature level 4 on.
+/// A request to confirm versions, or its response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confirmation {
     pub(crate) call: CallId,
@@ -21,15 +21,13 @@ pub struct Confirmation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Body {
     /// A request for the shard that is expected to own these keys.
-    Ask(ShardId, Vec<Versions>),
+    Ask(ShardId, PackedVersions),
     /// Whether the replica has the same versions of each key, and how many shards its node has.
     Answer(Vec<bool>, u16),
-    /// Replaces `Ask` from feature level 6 on.
-    AskPacked(ShardId, PackedVersions),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Versions(#[serde(with = "HashedKey")] pub(crate) Key, pub(crate) Dots);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Versions(pub(crate) Key, pub(crate) Dots);
 
 /// A list of [`Versions`]. Most of its numbers are hashes, which are long and slow as varints.
 ///
@@ -39,13 +37,9 @@ pub(crate) struct Versions(#[serde(with = "HashedKey")] pub(crate) Key, pub(crat
 pub(crate) struct PackedVersions(Bytes);
 
 impl Confirmation {
-    pub(crate) fn is_packed(&self) -> bool {
-        matches!(self.body, Body::AskPacked(..))
-    }
-
     pub(crate) fn route(&self) -> Route {
         match self.body {
-            Body::Ask(shard, _) | Body::AskPacked(shard, _) => Route::of_request_to(shard),
+            Body::Ask(shard, _) => Route::Shard(shard),
             Body::Answer(..) => Route::Shard(self.call.shard()),
         }
     }

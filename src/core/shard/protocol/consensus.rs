@@ -1,4 +1,7 @@
 //! The values of the log protocol, and the messages that carry them.
+//!
+//! [`Ballot`], [`EntryId`], [`Head`], [`Window`] and [`LogEntry`] are stored types, as parts of
+//! votes (`consensus/log/stored.rs`). Their fields cannot change.
 
 use std::sync::Arc;
 
@@ -112,19 +115,16 @@ pub(crate) enum Body {
     Outbid { by: Ballot },
     /// A new leader asks for the decided writes that it lacks.
     CatchUp { clock: PartitionClock },
-    /// The leader of this ballot has stepped down in favour of `successor`. Sent from feature
-    /// level 3 on.
+    /// The leader of this ballot has stepped down in favour of `successor`.
     HandOff { ballot: Ballot, successor: NodeId },
-    /// A `Progress` of a replica whose disk has only this many bytes of headroom. Sent from feature
-    /// level 3 on.
+    /// A `Progress` of a replica whose disk has only this many bytes of headroom.
     ProgressWithHeadroom(Box<FollowerProgress>, usize),
-    /// A leader asks a former replica for its ring epoch. Sent from feature level 3 on.
+    /// A leader asks a former replica for its ring epoch.
     AskRingEpoch,
     /// The answer to an `AskRingEpoch`.
     RingEpoch(u32),
     /// An `Append` of a round that was evaluated without a majority read. Its entry is accepted
-    /// only if the receiver agrees with what was read. This variant and the following ones need
-    /// feature level 4.
+    /// only if the receiver agrees with what was read.
     Offer(Box<Append>, Arc<Basis>),
     /// Whether the receiver of an `Offer` agrees. A vote says so too, and is sent instead.
     Verdict { ballot: Ballot, serial: u64, agrees: bool },
@@ -136,8 +136,7 @@ pub(crate) enum Body {
     Survivor(Box<Survivor>),
     /// The leader of this ballot runs a large script, and may be silent for seconds.
     Busy(Ballot),
-    /// An `Append` or an `Offer` without the values that the receiver should have. This variant and
-    /// the following ones need feature level 5.
+    /// An `Append` or an `Offer` without the values that the receiver should have.
     Abridged(Abridged),
     /// The receiver of an `Abridged` lacks one of those values.
     NeedsValues,
@@ -148,7 +147,7 @@ pub(crate) enum Body {
     GuardEnded(GuardId),
     /// A `Submit` of a write whose earlier attempts have taken `waited_ms`.
     Resubmit { call: CallId, left_ms: u32, waited_ms: u32, avoid: Vec<NodeId>, job: Box<Job> },
-    /// A message about the owner of a lock. It concerns no log, and needs feature level 6.
+    /// A message about the owner of a lock. It concerns no log.
     Owner(OwnerMessage),
 }
 
@@ -203,15 +202,13 @@ pub(crate) enum Task {
     },
     /// Does nothing, but waits as any other request does.
     Barrier,
-    /// Runs a blocking command, and registers its client if it finds nothing. Sent from feature
-    /// level 3 on.
+    /// Runs a blocking command, and registers its client if it finds nothing.
     RunOrRegister(Command, Box<Registration>),
-    /// Looks for pages that no key owns, or deletes some. Sent from feature level 3 on.
+    /// Looks for pages that no key owns, or deletes some.
     Sweep(Sweep),
-    /// Runs a command unless this time has come, in milliseconds since the Unix epoch. Sent from
-    /// feature level 4 on.
+    /// Runs a command unless this time has come, in milliseconds since the Unix epoch.
     RunBefore(Command, u64),
-    /// A step of a transaction across partitions. Sent from feature level 5 on.
+    /// A step of a transaction across partitions.
     Step(Box<Step>),
 }
 
@@ -246,10 +243,9 @@ pub(crate) enum Done {
     Elsewhere(Option<NodeId>),
     /// This attempt was proposed, and may yet be decided.
     Unknown,
-    /// The request is a large script, and its answer follows later. Sent from feature level 4 on.
+    /// The request is a large script, and its answer follows later.
     Prolonged,
     /// This attempt was not applied, because the receiver lacks one of its scripts (`scripts.rs`).
-    /// Sent from feature level 5 on.
     NeedsSource,
 }
 
@@ -338,12 +334,9 @@ impl Envelope {
             Route::Partition(self.partition)
         }
     }
-}
 
-#[easy_ext::ext(EnvelopeExt)]
-pub impl Envelope {
     /// The kind of message, for traces.
-    fn name(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self.body {
             Body::Submit { .. } | Body::Resubmit { .. } => "log request",
             Body::Done { .. } => "log reply",
@@ -454,7 +447,7 @@ impl Task {
     pub(crate) fn is_bulk(&self) -> bool {
         matches!(self, Self::Sweep(_) | Self::Run(Command::GetPart(_)))
             || matches!(self, Self::Run(Command::Transaction(transaction))
-                if transaction.relocation().is_some())
+                if transaction.relocation.is_some())
     }
 
     pub(crate) fn command(&self) -> Option<&Command> {
@@ -491,12 +484,10 @@ impl Task {
 
 /// What a reply says of each key that was read, in order.
 pub(crate) fn reads(reply: &mut Reply) -> Vec<&mut Read> {
-    if let Reply::Read(read) = reply {
-        vec![read]
-    } else if let Reply::Page(page) = reply {
+    if let Reply::Page(page) = reply {
         page.items.iter_mut().filter_map(|(_, read)| read.as_mut()).collect()
     } else {
-        Vec::new()
+        reply.read_mut().into_iter().collect()
     }
 }
 

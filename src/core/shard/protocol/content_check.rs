@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::message::{CallId, Message, Route};
 use crate::hash::{Key, PartitionId, Token};
 
-/// A request to compare a range, or its response. Sent from feature level 5 on.
+/// A request to compare a range, or its response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContentMessage {
     pub(crate) call: CallId,

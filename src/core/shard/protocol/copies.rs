@@ -7,7 +7,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::legacy::consistency::{EACH, LOCAL};
+/// In a message, `Copies` is one byte. These values are above any replica count.
+const LOCAL: u8 = u8::MAX;
+const EACH: u8 = u8::MAX - 1;
 
 /// The replicas that must have applied the log before the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

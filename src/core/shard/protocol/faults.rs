@@ -13,8 +13,8 @@ pub(crate) fn unavailable(needed: usize, answered: usize, problems: &[String]) -
         detail.push_str("; ");
     }
     detail.push_str(if needed > 1 {
-        "nothing was applied; retry, or choose the level `available`, at which plain reads and \
-         writes go on without a majority"
+        "nothing was applied; retry, or let plain reads and writes go on without a majority: \
+         `--level available`, or `KV.CONSISTENCY LEVEL available`"
     } else {
         "nothing was applied; retry when a replica is available"
     });
@@ -33,7 +33,6 @@ pub(crate) fn describe_refusal(why: Nack) -> &'static str {
     match why {
         Nack::Overloaded => "is overloaded",
         Nack::DiskFull => "has a full disk",
-        // The refusal of a page because of a corrupt record also arrives as this one.
         Nack::Rebuilding => "is starting, or has lost data that is not repaired yet",
         Nack::CorruptRecord => "has a corrupt record that the request needs",
         Nack::ClockUncertain => "could not read the versions that the batch must replace",

@@ -2,6 +2,8 @@
 //!
 //! Only the log writes the ledger, after the keys of the same entry. Once written it stays, even if
 //! empty. The writes of a large intent are a second record in the same bucket.
+//!
+//! All types in this file are stored types.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

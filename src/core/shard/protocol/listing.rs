@@ -13,7 +13,7 @@ use crate::hash::{Key, PartitionId, Token};
 /// The approximate size on the wire of a dot, and of a token with a fingerprint.
 const PAIR_BYTES: usize = 16;
 
-/// The request for an abridged listing, or its answer. Sent from feature level 6 on.
+/// The request for an abridged listing, or its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListingMessage {
     pub(crate) call: CallId,

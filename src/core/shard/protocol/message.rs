@@ -1,6 +1,7 @@
 //! The data-plane messages between shards, used both across nodes and within one node.
 //!
-//! Between nodes they travel as [`crate::legacy::Message`].
+//! `wire/peer/` encodes them between nodes. [`ReplicaItem`] is also a stored type: hints and
+//! votes contain it, so its fields cannot change.
 
 use serde::{Deserialize, Serialize};
 
@@ -39,103 +40,16 @@ pub struct CallId(pub u64);
 pub enum Route {
     /// A request: to the shard that owns the partition, p mod S.
     Partition(PartitionId),
-    /// A response: to the shard that sent the request.
+    /// To shard s mod S: a response to the shard that sent the request, or a request for a shard.
     Shard(ShardId),
 }
 
 /// A request or response between shards.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// The variants that serde skips have frames of their own (`wire/peer/value.rs`), or are fields of
+/// a frame's header. They must come last, because serde numbers only the others when it decodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Asks a replica to coordinate a write, or a batch for one replica group.
-    Forward {
-        /// The call id for the response.
-        call: CallId,
-        /// The partition of the key; for a batch, of its first key.
-        partition: PartitionId,
-        /// The request, with its remaining timeout and its id set.
-        request: Box<Request>,
-    },
-    /// Asks a shard to answer some notices, and to pass them on within their scope.
-    Broadcast {
-        /// The call id for the response.
-        call: CallId,
-        /// The receiver, modulo the number of shards of its node.
-        shard: ShardId,
-        /// A [`Broadcast`], with its remaining timeout.
-        request: Box<Request>,
-    },
-    /// The response to `Forward` or `Broadcast`.
-    ForwardReply {
-        /// The call id of the request.
-        call: CallId,
-        /// The reply for the client.
-        reply: Box<Reply>,
-    },
-    /// Asks a replica to merge objects: new writes or repairs.
-    Replicate {
-        /// The call id for the response.
-        call: CallId,
-        /// The partition of the items.
-        partition: PartitionId,
-        /// Remaining timeout in milliseconds.
-        left_ms: u32,
-        /// The objects to merge, atomically.
-        items: Vec<ReplicaItem>,
-        /// Whether the items were merged from all other replicas, so that they may replace a
-        /// corrupt record at the receiver. New writes never may.
-        repair: bool,
-        /// The reason for the message, which EXPLAIN reports as the version's origin.
-        cause: Cause,
-    },
-    /// Replicates a batch that spans several partitions, all owned by the receiver.
-    ReplicateBatch {
-        /// The call id for the response (a [`Message::ReplicateAck`]).
-        call: CallId,
-        /// The partition of the first item.
-        partition: PartitionId,
-        /// Remaining timeout in milliseconds.
-        left_ms: u32,
-        /// The objects to merge, atomically.
-        items: Vec<(PartitionId, ReplicaItem)>,
-    },
-    /// Acknowledges replicated items as durable, or refuses them.
-    ReplicateAck {
-        /// The call id of the request.
-        call: CallId,
-        /// The reason for a refusal; `None` if the items are durable.
-        refusal: Option<Nack>,
-    },
-    /// Reads a key from one replica.
-    Read {
-        /// The call id for the response.
-        call: CallId,
-        /// The partition of the key.
-        partition: PartitionId,
-        /// The key to read.
-        key: Key,
-        /// If the payloads total more than this many bytes, the replica may send a digest. 0
-        /// requests the object without payloads. From feature level 5 on, 1 requests the object
-        /// without payloads only if the type and the expiry can be told without them.
-        full_up_to: u32,
-        /// Remaining timeout in milliseconds.
-        left_ms: u32,
-        /// The events of this partition that the reader's session has seen, if it has one.
-        session: Option<Box<PartitionClock>>,
-        /// For a read before a write, that write's id. A replica that has already applied the write
-        /// reports that instead of the object. Any other replica adds its open consensus rounds to
-        /// the context. The id 0 asks only for those rounds. If such a read waits for open votes,
-        /// it also waits at a replica that would delay the write (`Doubt::delays_writes`).
-        write: Option<RequestId>,
-    },
-    /// The response to `Read`.
-    ReadReply {
-        /// The call id of the request.
-        call: CallId,
-        /// The replica's state of the key.
-        answer: ReadAnswer,
-        /// The session clocks, if the request carried a session.
-        witness: Option<Box<Witness>>,
-    },
     /// Reads a page of keys from one partition.
     Page {
         /// The call id for the response.
@@ -314,36 +228,26 @@ pub enum Message {
         /// The item that the replica is to merge.
         item: Box<ReplicaItem>,
     },
-    /// A message of the Paxos log of a partition. Sent from feature level 2 on.
+    /// A message of the Paxos log of a partition.
     Consensus(Box<Envelope>),
     /// A message for ring changes.
     Ring(RingMessage),
-    /// A request to a search index, or its response. Sent only at feature level 2.
+    /// A request to a search index, or its response.
     Search(Box<SearchMessage>),
-    /// A read, page or count for a quorum. The replica first settles the vote that may stand in for
-    /// an acknowledged write (`replica/partition/doubt.rs`). Sent from feature level 4 on.
-    Settled(Box<Self>),
     /// A request to confirm the versions of several keys, or its response.
     Confirm(Box<Confirmation>),
-    /// Reads chunks of a large convergent collection. Sent from feature level 4 on.
+    /// Reads chunks of a large convergent collection.
     Chunks(Box<ChunkRequest>),
-    /// Compares the contents of a range of keys. Sent from feature level 5 on.
+    /// Compares the contents of a range of keys.
     Content(Box<ContentMessage>),
-    /// A question about many partitions, or its answer. Sent from feature level 5 on.
+    /// A question about many partitions, or its answer.
     Survey(Box<SurveyMessage>),
-    /// The request for an abridged listing, or its answer. Sent from feature level 6 on.
+    /// The request for an abridged listing, or its answer.
     Listing(Box<ListingMessage>),
     /// Client tracking.
     Tracking(Box<TrackingMessage>),
-    /// Any other message, with the ring epoch of the shard that sent it.
-    Fenced {
-        /// The ring epoch; never 0.
-        epoch: u32,
-        /// The message. On the wire it is a frame of its own kind with the epoch in the header.
-        message: Box<Self>,
-    },
     /// Asks a replica for a page of its keys with a digest in place of each value, for VERIFY. The
-    /// response is a `PageReply`. Sent from feature level 3 on.
+    /// response is a `PageReply`.
     AskDigests {
         /// The call id for the response.
         call: CallId,
@@ -354,15 +258,125 @@ pub enum Message {
     },
     /// Items for all holders in another site. Sent only in a cluster with sites.
     Relay(Box<Relay>),
-    /// Keys of evicting buckets that were read. Sent from feature level 3 on.
+    /// Keys of evicting buckets that were read.
     Used {
         /// The partition.
         partition: PartitionId,
         /// The tokens of the keys.
         tokens: Vec<Token>,
     },
-    /// A message of the change feed. Sent from feature level 3 on.
+    /// A message of the change feed.
     Changes(Box<ChangesMessage>),
+    /// Asks a replica to coordinate a write, or a batch for one replica group.
+    #[serde(skip)]
+    Forward {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition of the key; for a batch, of its first key.
+        partition: PartitionId,
+        /// The request, with its remaining timeout and its id set.
+        request: Box<Request>,
+    },
+    /// Asks a shard to answer some notices, and to pass them on within their scope.
+    #[serde(skip)]
+    Broadcast {
+        /// The call id for the response.
+        call: CallId,
+        /// The receiver, modulo the number of shards of its node.
+        shard: ShardId,
+        /// A [`Broadcast`], with its remaining timeout.
+        request: Box<Request>,
+    },
+    /// The response to `Forward` or `Broadcast`.
+    #[serde(skip)]
+    ForwardReply {
+        /// The call id of the request.
+        call: CallId,
+        /// The reply for the client.
+        reply: Box<Reply>,
+    },
+    /// Asks a replica to merge objects: new writes or repairs.
+    #[serde(skip)]
+    Replicate {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition of the items.
+        partition: PartitionId,
+        /// Remaining timeout in milliseconds.
+        left_ms: u32,
+        /// The objects to merge, atomically.
+        items: Vec<ReplicaItem>,
+        /// Whether the items were merged from all other replicas, so that they may replace a
+        /// corrupt record at the receiver. New writes never may.
+        repair: bool,
+        /// The reason for the message, which EXPLAIN reports as the version's origin.
+        cause: Cause,
+    },
+    /// Replicates a batch that spans several partitions, all owned by the receiver.
+    #[serde(skip)]
+    ReplicateBatch {
+        /// The call id for the response (a [`Message::ReplicateAck`]).
+        call: CallId,
+        /// The partition of the first item.
+        partition: PartitionId,
+        /// Remaining timeout in milliseconds.
+        left_ms: u32,
+        /// The objects to merge, atomically.
+        items: Vec<(PartitionId, ReplicaItem)>,
+    },
+    /// Acknowledges replicated items as durable, or refuses them.
+    #[serde(skip)]
+    ReplicateAck {
+        /// The call id of the request.
+        call: CallId,
+        /// The reason for a refusal; `None` if the items are durable.
+        refusal: Option<Nack>,
+    },
+    /// Reads a key from one replica.
+    #[serde(skip)]
+    Read {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition of the key.
+        partition: PartitionId,
+        /// The key to read.
+        key: Key,
+        /// If the payloads total more than this many bytes, the replica may send a digest. 0
+        /// requests the object without payloads. 1 requests the object without payloads only if the
+        /// type and the expiry can be told without them.
+        full_up_to: u32,
+        /// Remaining timeout in milliseconds.
+        left_ms: u32,
+        /// The events of this partition that the reader's session has seen, if it has one.
+        session: Option<Box<PartitionClock>>,
+        /// For a read before a write, that write's id. A replica that has already applied the write
+        /// reports that instead of the object. Any other replica adds its open consensus rounds to
+        /// the context. The id 0 asks only for those rounds. If such a read waits for open votes,
+        /// it also waits at a replica that would delay the write (`Doubt::delays_writes`).
+        write: Option<RequestId>,
+    },
+    /// The response to `Read`.
+    #[serde(skip)]
+    ReadReply {
+        /// The call id of the request.
+        call: CallId,
+        /// The replica's state of the key.
+        answer: ReadAnswer,
+        /// The session clocks, if the request carried a session.
+        witness: Option<Box<Witness>>,
+    },
+    /// A read, page or count for a quorum. The replica first settles the vote that may stand in for
+    /// an acknowledged write (`replica/partition/doubt.rs`).
+    #[serde(skip)]
+    Settled(Box<Self>),
+    /// Any other message, with the ring epoch of the shard that sent it.
+    #[serde(skip)]
+    Fenced {
+        /// The ring epoch; never 0.
+        epoch: u32,
+        /// The message. On the wire it is a frame of its own kind with the epoch in the header.
+        message: Box<Self>,
+    },
 }
 
 /// One key in a `Replicate` message.
@@ -435,7 +449,7 @@ pub enum Recollection {
 }
 
 /// The reason why a replica refused a request. Nothing was changed there, except with `Locked`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Nack {
     /// Too much work is in flight.
     Overloaded,
@@ -454,10 +468,9 @@ pub enum Nack {
     /// The replica has already applied the write for which this read was made.
     AlreadyApplied,
     /// The write is durable, but its key is locked. An acknowledgement follows when the key is
-    /// unlocked. Sent from feature level 5 on.
+    /// unlocked.
     Locked,
-    /// The replica is healthy, but a record that the request needs is corrupt. If another node
-    /// refuses a page for this reason, it arrives as `Rebuilding`.
+    /// The replica is healthy, but a record that the request needs is corrupt.
     CorruptRecord,
     /// Within a node: the pre-read of a batch failed, and its timestamp may be too early.
     ClockUncertain,
@@ -503,6 +516,19 @@ impl Message {
             (0, self)
         };
         (epoch, if let Self::Settled(message) = inner { message } else { inner })
+    }
+
+    /// The message, in the envelope of a quorum read if it `is_settled`.
+    #[inline]
+    pub(crate) fn settled_if(self, is_settled: bool) -> Self {
+        if is_settled { Self::Settled(Box::new(self)) } else { self }
+    }
+
+    /// Whether one of its envelopes is `Settled`.
+    #[inline]
+    pub(crate) fn is_settled(&self) -> bool {
+        let inner = if let Self::Fenced { message, .. } = self { message } else { self };
+        matches!(inner, Self::Settled(_))
     }
 
     /// The consensus message inside this message, if any.
@@ -613,7 +639,7 @@ impl Message {
             | Self::Hold { partition, .. }
             | Self::Apply { partition, .. }
             | Self::Release { partition, .. } => Route::Partition(*partition),
-            Self::Broadcast { shard, .. } => Route::of_request_to(*shard),
+            Self::Broadcast { shard, .. } => Route::Shard(*shard),
             Self::Consensus(envelope) => envelope.route(),
             Self::ForwardReply { call, .. }
             | Self::ReplicateAck { call, .. }

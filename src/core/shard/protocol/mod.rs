@@ -40,6 +40,5 @@ pub use message::Message;
 pub(crate) use message::{
     CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, ReplicaItem, Route, Witness, bytes_of,
 };
-pub use relay::RelayExt;
 pub(crate) use relay::{Payload, Relay};
 pub use stamp::Stamp;

@@ -39,24 +39,21 @@ impl Relay {
     pub(crate) fn await_ack(&mut self, node: NodeId, call: CallId) {
         self.calls.push((node.tag(), call));
     }
-}
 
-#[easy_ext::ext(RelayExt)]
-pub impl Relay {
-    fn origin(&self) -> Option<NodeId> {
+    pub fn origin(&self) -> Option<NodeId> {
         self.origin
     }
 
-    fn partition(&self) -> PartitionId {
+    pub fn partition(&self) -> PartitionId {
         self.partition
     }
 
-    fn payload(&self) -> &Payload {
+    pub fn payload(&self) -> &Payload {
         &self.payload
     }
 
     /// Who awaits the acknowledgement of `node`, which received this from `from`, and its call id.
-    fn awaited_from(&self, node: NodeId, from: NodeId) -> Option<(NodeId, CallId)> {
+    pub fn awaited_from(&self, node: NodeId, from: NodeId) -> Option<(NodeId, CallId)> {
         let (_, call) = self.calls.iter().find(|(tag, _)| *tag == node.tag())?;
         Some((self.origin.unwrap_or(from), *call))
     }

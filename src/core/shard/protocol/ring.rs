@@ -1,4 +1,4 @@
-//! The messages that shards exchange for ring changes. They exist from feature level 2 on.
+//! The messages that shards exchange for ring changes.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::causality::PartitionClock;
 use crate::hash::{Key, PartitionId, Token};
 
 /// A message for ring changes. Replies are routed by partition, like requests.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RingMessage {
     /// Asks an owner for the clock of a partition.
     AskClock {
@@ -21,7 +21,7 @@ pub enum RingMessage {
         partition: PartitionId,
         /// The sender's clock of the partition.
         clock: PartitionClock,
-        /// Whether the replica has no room for what it lacks. Set from feature level 5 on.
+        /// Whether the replica has no room for what it lacks.
         is_full: bool,
     },
     /// Asks a replica for a page of the request ids that it remembers.

@@ -1,9 +1,9 @@
 //! How an EVALSHA travels to the leader of a log without the source of its script.
 //!
-//! From feature level 5 on, a coordinator first sends an empty source. The receiver takes the real
-//! one from its own cache, or answers `Done::NeedsSource`. An EVAL always keeps its source: SHA-1
-//! has collisions, so its digest could name another script. An FCALL names no digest, so its
-//! library begins with one, which stays when the source is omitted.
+//! A coordinator first sends an empty source. The receiver takes the real one from its own cache,
+//! or answers `Done::NeedsSource`. An EVAL always keeps its source: SHA-1 has collisions, so its
+//! digest could name another script. An FCALL names no digest, so its library begins with one,
+//! which stays when the source is omitted.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::consensus::Task;
 use crate::api::Command;
 use crate::api::transaction::Statement;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::script::function::{DIGEST_BYTES, is_call};
 
 /// The digest of the one script whose source really is empty.
@@ -50,7 +50,7 @@ impl Task {
     }
 
     pub(crate) fn lacks_source(&mut self) -> bool {
-        if planted(ExtraBug::ScriptMissIgnored) {
+        if planted(Bug::ScriptMissIgnored) {
             return false;
         }
         self.scripts().any(|(digest, source)| Self::is_omitted(&digest, source))

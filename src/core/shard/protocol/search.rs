@@ -6,7 +6,7 @@ use super::{CallId, Message, Route, ShardId};
 use crate::hash::{Key, PartitionId};
 use crate::search::protocol::{Asker, IndexAnswer, IndexRequest, PageRequest};
 
-/// A message to or from a search index. Sent only at feature level 2.
+/// A message to or from a search index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SearchMessage(pub(crate) Envelope);
 
@@ -33,29 +33,27 @@ impl SearchMessage {
     pub(crate) fn route(&self) -> Route {
         match &self.0 {
             // Any shard will do, and this choice spreads the requests.
-            Envelope::Request { call, .. } => Route::of_request_to(call.shard()),
-            Envelope::Answer { call, .. } => Route::Shard(call.shard()),
+            Envelope::Request { call, .. } | Envelope::Answer { call, .. } => {
+                Route::Shard(call.shard())
+            }
             Envelope::Relay { asker, .. } => Route::Shard(ShardId(asker.via)),
             Envelope::Page(request) => Route::Partition(request.partition),
             Envelope::Text(partition, _) => Route::Partition(*partition),
         }
     }
-}
 
-#[easy_ext::ext(SearchMessageExt)]
-pub impl SearchMessage {
     /// The message by which an index answers a request.
-    fn answer(asker: Asker, answer: IndexAnswer) -> Message {
+    pub fn answer(asker: Asker, answer: IndexAnswer) -> Message {
         Envelope::Relay { asker, answer }.into()
     }
 
     /// The message by which an index asks for a page of keys.
-    fn page(request: PageRequest) -> Message {
+    pub fn page(request: PageRequest) -> Message {
         Envelope::Page(request).into()
     }
 
     /// The message by which an index asks for the text of a paged collection.
-    fn text(partition: PartitionId, key: Key) -> Message {
+    pub fn text(partition: PartitionId, key: Key) -> Message {
         Envelope::Text(partition, key).into()
     }
 }

@@ -16,30 +16,18 @@ pub struct Stamp {
     pub at_ms: u64,
     /// The dot of the write.
     pub dot: Dot,
-    /// The released name of [`Stamp::fingerprint`].
-    #[doc(hidden)]
-    pub print: u64,
+    /// The fingerprint that distinguishes different requests with the same id.
+    pub fingerprint: u64,
     /// Whether there was a live value before.
     pub existed: bool,
-    /// The released name of [`Stamp::in_logged_batch`].
-    #[doc(hidden)]
-    pub owed: bool,
+    /// Whether the write is part of a logged batch, which a replay may resend much later.
+    pub in_logged_batch: bool,
 }
 
 impl Stamp {
-    /// The fingerprint that distinguishes different requests with the same id.
-    pub fn fingerprint(&self) -> u64 {
-        self.print
-    }
-
-    /// Whether the write is part of a logged batch, which a replay may resend much later.
-    pub fn in_logged_batch(&self) -> bool {
-        self.owed
-    }
-
-    /// Packs `existed` and [`Stamp::in_logged_batch`] into one byte.
+    /// Packs `existed` and `in_logged_batch` into one byte.
     pub fn flags(&self) -> u8 {
-        u8::from(self.existed) | u8::from(self.owed) << 1
+        u8::from(self.existed) | u8::from(self.in_logged_batch) << 1
     }
 
     /// Unpacks `existed` and `in_logged_batch`; `None` if unknown bits are set.
@@ -48,22 +36,21 @@ impl Stamp {
     }
 }
 
-/// The serialized form of a stamp in hints and sidecar index files. The flags share one byte, so
-/// data written when there was only one flag is still readable.
+/// The stored form of a stamp, in hints and sidecar index files. The flags share one byte.
 type StampParts = (RequestId, u64, Dot, u64, u8);
 
 impl From<Stamp> for StampParts {
     fn from(stamp: Stamp) -> Self {
-        (stamp.id, stamp.at_ms, stamp.dot, stamp.print, stamp.flags())
+        (stamp.id, stamp.at_ms, stamp.dot, stamp.fingerprint, stamp.flags())
     }
 }
 
 impl TryFrom<StampParts> for Stamp {
     type Error = &'static str;
 
-    fn try_from((id, at_ms, dot, print, flags): StampParts) -> Result<Self, Self::Error> {
-        let (existed, owed) =
+    fn try_from((id, at_ms, dot, fingerprint, flags): StampParts) -> Result<Self, Self::Error> {
+        let (existed, in_logged_batch) =
             Self::of_flags(flags).ok_or("an idempotency record has unknown flags")?;
-        Ok(Self { id, at_ms, dot, print, existed, owed })
+        Ok(Self { id, at_ms, dot, fingerprint, existed, in_logged_batch })
     }
 }

@@ -1,10 +1,10 @@
 //! The steps of a transaction across partitions, which its coordinator sends to the leaders of
 //! their logs. `consensus/intents/` describes the protocol. Every step may be sent again.
-
-use std::borrow::Cow;
+//!
+//! [`Home`] and [`RequestName`] are stored types, as parts of intents.
 
 use bytes::Bytes;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::consensus::Registration;
 use crate::api::RequestId;
@@ -16,7 +16,7 @@ use crate::causality::Actor;
 use crate::hash::{Key, PartitionId, Token};
 use crate::redis::notifications::KeyEvent;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Step {
     pub(crate) id: AttemptId,
     /// The keys that the step reads, checks or writes in this partition, each once.
@@ -25,7 +25,7 @@ pub(crate) struct Step {
     pub(crate) watched: Vec<(Key, Version)>,
     /// The client's request, if it may write. A read step carries it only to the home partition.
     pub(crate) request: Option<RequestName>,
-    /// The results to store with the step's part. They need a `request`, and feature level 6.
+    /// The results to store with the step's part. They need a `request`.
     pub(crate) results: Vec<MemberResult>,
     /// A blocked client. A read waits for its turn, and a successful validation registers it.
     pub(crate) registration: Option<Registration>,
@@ -44,7 +44,7 @@ pub(crate) enum Action {
     /// Checks the keys and stores an intent, which replaces that of an earlier attempt.
     Prepare { permit: Permit, home: Home, part: Part },
     /// Decides at the home. `part` is `None` if the home was prepared, as it must be if it has
-    /// several keys that plain writes can reach. `result` is the client's encoded reply.
+    /// several keys that plain writes can reach. `result` is the client's stored reply.
     Commit { permit: Permit, part: Option<Part>, others: Vec<PartitionId>, result: Bytes },
     /// Ends the attempt in one partition, whether that has an intent or only a reservation.
     Resolve(Resolution),
@@ -53,7 +53,7 @@ pub(crate) enum Action {
     /// Tells the home that all other partitions have applied their intents.
     Forget,
     /// Takes these keys from transactions that only read, for a write that is short of time. It
-    /// belongs to no attempt, and needs feature level 6.
+    /// belongs to no attempt.
     PreemptReaders(Vec<Token>),
 }
 
@@ -109,42 +109,8 @@ pub(crate) struct RequestName {
     pub(crate) is_retry: bool,
 }
 
-/// The request of a group's member, and its encoded reply.
+/// The request of a group's member, and its stored reply.
 pub(crate) type MemberResult = (RequestName, Bytes);
-
-/// How a step's `request` and `results` are sent. The first two variants encode like the released
-/// `Option`.
-#[derive(Serialize, Deserialize)]
-enum Requests<'a> {
-    None,
-    One(RequestName),
-    Group(RequestName, Cow<'a, [MemberResult]>),
-}
-
-impl Serialize for Step {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { id, keys, watched, request, results, registration, patience_ms, action } = self;
-        let requests = match *request {
-            None => Requests::None,
-            Some(name) if results.is_empty() => Requests::One(name),
-            Some(name) => Requests::Group(name, Cow::Borrowed(results)),
-        };
-        (id, keys, watched, requests, registration, patience_ms, action).serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Step {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (id, keys, watched, requests, registration, patience_ms, action) =
-            Deserialize::deserialize(deserializer)?;
-        let (request, results) = match requests {
-            Requests::None => (None, Vec::new()),
-            Requests::One(name) => (Some(name), Vec::new()),
-            Requests::Group(name, results) => (Some(name), results.into_owned()),
-        };
-        Ok(Self { id, keys, watched, request, results, registration, patience_ms, action })
-    }
-}
 
 impl Step {
     /// A step without keys.

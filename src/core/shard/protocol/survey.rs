@@ -9,7 +9,7 @@ use super::message::{CallId, Message, Route};
 use crate::causality::{Cutoff, PartitionClock};
 use crate::hash::{BucketId, PartitionId};
 
-/// A question about the partitions of a shard, or its answer. Sent from feature level 5 on.
+/// A question about the partitions of a shard, or its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SurveyMessage {
     pub(crate) call: CallId,
@@ -31,7 +31,6 @@ pub(crate) enum Subject {
     /// The records of all buckets.
     Records,
     Clocks,
-    /// Asked from feature level 6 on.
     Cutoff,
 }
 
@@ -62,7 +61,7 @@ pub(crate) enum Finding {
 impl SurveyMessage {
     pub(crate) fn route(&self) -> Route {
         match self.body {
-            Body::Ask { shard, .. } => Route::of_request_to(ShardId(shard)),
+            Body::Ask { shard, .. } => Route::Shard(ShardId(shard)),
             Body::Answer { .. } => Route::Shard(self.call.shard()),
         }
     }

@@ -6,7 +6,7 @@ use super::{Message, Route, ShardId};
 use crate::hash::Token;
 use crate::redis::tracking::{KeyChange, Prefixes};
 
-/// A message between a listener and a reporter. Sent from feature level 5 on.
+/// A message between a listener and a reporter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrackingMessage {
     pub(crate) from_shard: u16,
@@ -51,7 +51,7 @@ pub(crate) struct Report {
 
 impl TrackingMessage {
     pub(crate) fn route(&self) -> Route {
-        Route::of_request_to(ShardId(self.to_shard))
+        Route::Shard(ShardId(self.to_shard))
     }
 }
 

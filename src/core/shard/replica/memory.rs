@@ -126,8 +126,9 @@ mod tests {
         shard.fit_memory(MemoryBudget(BUDGET));
         for seq in 1..5_000 {
             let (id, dot) = (RequestId(u128::from(seq) << 64), Dot { actor: Actor(1), seq });
-            let print = crate::api::SEVERAL_KEYS;
-            let stamp = Stamp { id, at_ms: 0, dot, print, existed: false, owed: false };
+            let fingerprint = crate::api::SEVERAL_KEYS;
+            let stamp =
+                Stamp { id, at_ms: 0, dot, fingerprint, existed: false, in_logged_batch: false };
             shard.shared.requests.insert(Token(seq), stamp, Now::default());
         }
         assert_eq!(shard.memory_use().remembered, BUDGET / REQUESTS_SHARE);

@@ -135,9 +135,7 @@ impl WriteIdentity {
     }
 
     /// The identity recorded in a stamp.
-    pub(crate) fn of_stamp(
-        &Stamp { id, print: fingerprint, owed: in_logged_batch, .. }: &Stamp,
-    ) -> Self {
+    pub(crate) fn of_stamp(&Stamp { id, fingerprint, in_logged_batch, .. }: &Stamp) -> Self {
         Self { id, fingerprint, in_logged_batch }
     }
 }
@@ -329,7 +327,7 @@ impl RequestTable {
 
     /// Whether this stamp is not in the table yet.
     pub(crate) fn is_news(&self, token: Token, stamp: &Stamp) -> bool {
-        !self.known.contains_key(&(packed_id(stamp.id, token), stamp.fingerprint()))
+        !self.known.contains_key(&(packed_id(stamp.id, token), stamp.fingerprint))
     }
 
     /// Records an applied request. If a request produced two dots, the first one is kept.
@@ -340,7 +338,7 @@ impl RequestTable {
         let is_forwarded = WriteIdentity::of_stamp(&stamp).is_forwarded();
         let queue = if is_forwarded {
             &mut self.forwarded
-        } else if stamp.in_logged_batch() {
+        } else if stamp.in_logged_batch {
             &mut self.in_logged_batch
         } else {
             &mut self.given
@@ -353,7 +351,7 @@ impl RequestTable {
             self.forgotten.add(id, now);
             self.forgotten_ms = self.forgotten_ms.max(id.unix_ms().unwrap_or(0));
         }
-        let known = (packed_id(stamp.id, token), stamp.fingerprint());
+        let known = (packed_id(stamp.id, token), stamp.fingerprint);
         if let Entry::Vacant(vacant) = self.known.entry(known) {
             vacant.insert(AppliedWrite::of(&stamp));
             queue.order.push_back((now.mono, known));
@@ -412,7 +410,7 @@ impl AppliedWrite {
     fn stamp(&self, id: RequestId, fingerprint: u64) -> Stamp {
         let [existed, in_logged_batch] = [1, 2].map(|flag| self.at_ms_and_flags & flag != 0);
         let at_ms = self.at_ms_and_flags >> 2;
-        Stamp { id, at_ms, dot: self.dot, print: fingerprint, existed, owed: in_logged_batch }
+        Stamp { id, at_ms, dot: self.dot, fingerprint, existed, in_logged_batch }
     }
 }
 
@@ -509,7 +507,7 @@ mod tests {
     fn stamp(id: u128, seq: u64) -> Stamp {
         let dot = Dot { actor: Actor(1), seq };
         let existed = seq.is_multiple_of(2);
-        Stamp { id: RequestId(id), at_ms: 77, dot, print: 5, existed, owed: false }
+        Stamp { id: RequestId(id), at_ms: 77, dot, fingerprint: 5, existed, in_logged_batch: false }
     }
 
     fn identity(id: u128, fingerprint: u64) -> WriteIdentity {
@@ -542,7 +540,7 @@ mod tests {
     #[test]
     fn a_logged_batch_is_remembered_beside_another_request_with_its_id() {
         let mut recent = RequestTable::new(10, 1, &mut Recovered::default());
-        let in_logged_batch = Stamp { print: 6, owed: true, ..stamp(9, 3) };
+        let in_logged_batch = Stamp { fingerprint: 6, in_logged_batch: true, ..stamp(9, 3) };
         recent.insert(Token(1), stamp(9, 1), at(Mono(0)));
         assert!(recent.is_news(Token(1), &in_logged_batch));
         recent.insert(Token(1), in_logged_batch, at(Mono(0)));
@@ -555,7 +553,7 @@ mod tests {
     #[test]
     fn a_part_of_a_logged_batch_outlasts_any_outage_until_the_table_is_full() {
         let mut recent = RequestTable::new(2, 1, &mut Recovered::default());
-        let part = |id| Stamp { owed: true, ..stamp(id, 1) };
+        let part = |id| Stamp { in_logged_batch: true, ..stamp(id, 1) };
         let next_year = at(Mono(0).plus_ms(365 * 86_400_000));
         recent.insert(Token(1), part(1), at(Mono(0)));
         recent.insert(Token(1), part(2), next_year);
@@ -570,7 +568,7 @@ mod tests {
         recent.insert(Token(1), stamp(9, 1), at(Mono(0)));
         for number in [1, 2] {
             let id = RequestId::of_node(77, number);
-            let applied = Stamp { id, print: 0, ..stamp(0, 5) };
+            let applied = Stamp { id, fingerprint: 0, ..stamp(0, 5) };
             recent.insert(Token(1), applied, at(Mono(0)));
             assert_eq!(
                 recent.look_up(Token(1), WriteIdentity::forwarded(id, 0)),

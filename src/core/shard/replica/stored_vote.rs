@@ -12,7 +12,7 @@ use crate::time::Hlc;
 
 static KEY: LazyLock<Key> = LazyLock::new(|| Key::at(Token(0), ACCEPTOR_BUCKET, Bytes::new()));
 
-/// The promise and vote of one partition's acceptor, in the encoding of feature level 5.
+/// The promise and vote of one partition's acceptor, as it is stored.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredVote<'a> {
     pub(crate) partition: PartitionId,

@@ -92,7 +92,7 @@ pub trait Table {
     }
 
     /// Like `get`, but a value that is stored apart from its key is not read. Its entry is then
-    /// shortened as at feature level 5, so the object must not be stored again.
+    /// shortened (`Entry::shorten`), so the object must not be stored again.
     fn get_outline(&mut self, key: &Key) -> (Lookup, Seq) {
         self.get(key)
     }

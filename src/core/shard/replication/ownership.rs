@@ -6,10 +6,9 @@ use std::mem;
 
 use super::ring::{Rebuilds, Ring};
 use super::{AntiEntropy, BatchLocks, holds, undo};
-use crate::api::Capability;
 use crate::causality::{Actor, NodeId, PartitionClock};
 use crate::cluster::ring::Stage;
-use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
+use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::PartitionId;
 use crate::limits::DOT_LOG_ENTRIES_MIN;
 use crate::marks::sometimes;
@@ -71,6 +70,11 @@ impl Ownership {
     /// All events that the WAL claims of a partition that is not owned.
     pub(crate) fn stored_clock(&self, id: PartitionId) -> PartitionClock {
         self.recovered.get(&id).cloned().unwrap_or_default()
+    }
+
+    /// Whether the WAL claims events of any partition that is not owned.
+    pub(crate) fn has_stored_events(&self) -> bool {
+        self.recovered.values().any(|clock| !clock.is_empty())
     }
 
     /// Makes the owned partitions those of the layout. If the node has just detected data loss, the
@@ -211,10 +215,7 @@ impl Ownership {
             partition.resume_minting(last);
         }
         partition.former_clock = self.last_clocks.remove(&id).filter(|_| !is_complete);
-        if !is_complete
-            && layout.must_receive(view.me, id)
-            && cx.view.supports(Capability::ClaimedEvents)
-        {
+        if !is_complete && layout.must_receive(view.me, id) {
             partition.claimed = self.recovered.get(&id).cloned().map(Box::new);
         }
         cx.partitions.own(partition);

@@ -14,7 +14,7 @@ use crate::cluster::{Layout, SiteId};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
-use crate::shard::protocol::{Message, Payload, Relay, RelayExt, ReplicaItem, Seq};
+use crate::shard::protocol::{Message, Payload, Relay, ReplicaItem, Seq};
 use crate::shard::view::ShardView;
 
 /// Sends a relayed write to a holder in another site, which passes it on.

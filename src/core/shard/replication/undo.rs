@@ -18,7 +18,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::collection::paged::{Generation, Head, PageId};
-use crate::causality::{Actor, ActorExt, Dot, Entry, Object};
+use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::shard::calls::Context;

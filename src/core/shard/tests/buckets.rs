@@ -5,11 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, put};
-use crate::api::convergent::chunks::{MemberRead, Wanted};
 use crate::api::conversion::{Conversion, Stage};
 use crate::api::{
-    BucketChange, Command, Concurrent, Consistency, Fault, Merge, Op, Read, Reply, Request,
-    RequestId, Scan, WriteContext,
+    BucketChange, Concurrent, Consistency, Fault, Merge, Op, Read, Reply, Request, RequestId, Scan,
+    WriteContext,
 };
 use crate::cluster::View;
 use crate::hash::{BucketId, Key, Token};
@@ -37,7 +36,7 @@ fn a_bucket_change_is_acknowledged_once_it_is_in_the_layout() {
     assert_eq!(world.call(1, get(&carts)), Reply::Fault(Fault::NoBucket));
     assert_eq!(define(&mut world, create("carts")), Reply::Defined { epoch: 2 });
     assert_eq!(define(&mut world, create("carts")), Reply::Defined { epoch: 2 });
-    let other = BucketChange { level: Some(Consistency::All.level()), ..create("carts") };
+    let other = BucketChange { level: Some(Consistency::All), ..create("carts") };
     assert!(matches!(define(&mut world, other), Reply::Fault(Fault::BadBucket { .. })));
     assert!(matches!(world.call(1, get(&carts)), Reply::Read(_)));
 }
@@ -59,6 +58,17 @@ fn a_request_that_changes_nothing_is_judged_again_once_the_ballots_are_settled()
     layout.epoch += 1;
     world.publish();
     assert_eq!(reply_after(&mut world, ticket, 5_000), Some(Reply::Defined { epoch: 4 }));
+}
+
+#[test]
+fn a_bucket_change_without_a_majority_is_refused_and_never_proposed() {
+    let mut world = World::new(1, 3, 2, 3, 8, CALM);
+    // The first node is the only voter.
+    world.crash(0);
+    world.publish();
+    let reply = world.call(1, Request::new(Op::Define(Box::new(create("carts")))));
+    assert!(matches!(reply, Reply::Fault(Fault::Unavailable { .. })), "{reply:?}");
+    assert!(!world.layout.buckets.has(BucketId::named("carts")));
 }
 
 /// Commits a new bucket. The last shard of the last node does not learn of it.
@@ -210,22 +220,6 @@ fn a_key_with_a_rule_keeps_every_sibling_until_a_write_that_was_shown_all() {
     world.call(2, put(&cart, "[9]", WriteContext::Token(shown.context)));
     let Reply::Read(read) = world.call(1, get(&cart)) else { panic!("it can be read") };
     assert_eq!(read.siblings.len(), 1);
-}
-
-#[test]
-fn a_node_that_missed_an_upgrade_does_not_ask_readers_for_one() {
-    let (mut world, key) = (World::new(1, 3, 1, 3, 8, CALM), key("carts", "k"));
-    define(&mut world, create("carts"));
-    Arc::make_mut(&mut world.layout).extension.partitioning.convergent.insert(key.bucket);
-    let mut world = world.at_level(3);
-    for command in [
-        Command::GetMembers(Box::new(MemberRead { key: key.clone(), wanted: Wanted::All })),
-        Command::GetContents { key: key.clone() },
-        Command::GetSearchable { key },
-    ] {
-        let reply = world.call(0, Request::new(Op::Conditional(Box::new(command))));
-        assert!(matches!(reply, Reply::Fault(Fault::Unavailable { .. })), "{reply:?}");
-    }
 }
 
 /// Such a read could outlast the conversion, and then find its key deleted from the old place.

@@ -1,7 +1,5 @@
 //! Replicas with equal clocks and different data repair themselves, and no other replica does.
 
-use std::sync::Arc;
-
 use super::harness::world::{Faults, World, delete, put};
 use crate::api::{Expiry, Op, Request, WriteContext};
 use crate::hash::Key;
@@ -10,11 +8,9 @@ use crate::limits::CONTENT_CHECK_PAUSE_MS;
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 30 };
 
 /// Three nodes whose only partition has so many keys, and whose checks have been enabled.
-fn world(level: u32, keys: usize, pause_ms: u64) -> (World, Vec<Key>) {
+fn world(keys: usize, pause_ms: u64) -> (World, Vec<Key>) {
     let mut world = World::new(7, 3, 1, 3, 1, CALM);
     let keys: Vec<Key> = (0..keys).map(|number| Key::plain(format!("k{number}"))).collect();
-    Arc::make_mut(&mut world.layout).feature_level = level;
-    world.publish();
     for (number, key) in keys.iter().enumerate() {
         world.call(0, put(key, format!("v{number}"), WriteContext::Known));
     }
@@ -36,7 +32,7 @@ fn repairs(world: &World) -> [u64; 3] {
 
 #[test]
 fn lost_and_altered_values_are_restored_in_every_range() {
-    let (mut world, keys) = world(5, 300, 500);
+    let (mut world, keys) = world(300, 500);
     let before: Vec<_> = keys.iter().map(|key| world.table(0, key).holds(key).entries).collect();
     for group in keys.chunks(10) {
         world.table(1, &group[0]).lose(&group[0]);
@@ -54,7 +50,7 @@ fn lost_and_altered_values_are_restored_in_every_range() {
 
 #[test]
 fn a_partition_that_is_never_quiet_is_repaired_and_its_writes_are_left_alone() {
-    let (mut world, keys) = world(5, 60, 50);
+    let (mut world, keys) = world(60, 50);
     world.table(1, &keys[0]).lose(&keys[0]);
     world.faults.delay_us = 100_000;
     for (number, key) in keys[1..].iter().cycle().take(400).enumerate() {
@@ -68,7 +64,7 @@ fn a_partition_that_is_never_quiet_is_repaired_and_its_writes_are_left_alone() {
 #[test]
 fn a_delete_during_a_repair_is_not_undone() {
     for delay_ms in (0..1_500).step_by(30) {
-        let (mut world, keys) = world(5, 1, 1);
+        let (mut world, keys) = world(1, 1);
         let key = &keys[0];
         world.table(1, key).lose(key);
         world.faults.delay_us = 100_000;
@@ -83,20 +79,20 @@ fn a_delete_during_a_repair_is_not_undone() {
 }
 
 #[test]
-fn an_idle_shard_exchanges_two_messages_for_each_pause_and_none_below_level_5() {
-    for (level, keys, messages) in [(5, 1, 2), (5, 300, 2), (4, 1, 0)] {
-        let (mut world, _) = world(level, keys, CONTENT_CHECK_PAUSE_MS);
+fn an_idle_shard_exchanges_two_messages_for_each_pause() {
+    for keys in [1, 300] {
+        let (mut world, _) = world(keys, CONTENT_CHECK_PAUSE_MS);
         run_for(&mut world, 12 * CONTENT_CHECK_PAUSE_MS - 1_000);
         world.sent.clear();
         run_for(&mut world, 10 * CONTENT_CHECK_PAUSE_MS);
-        assert_eq!(world.sent.values().sum::<u64>(), 3 * 10 * messages, "{:?}", world.sent);
+        assert_eq!(world.sent.values().sum::<u64>(), 3 * 10 * 2, "{:?}", world.sent);
     }
 }
 
 #[test]
 fn a_lost_value_with_a_ttl_is_restored_unless_a_fast_clock_may_have_purged_it() {
     for (lead_ms, restored) in [(100_000, 1), (7_200_000, 0)] {
-        let (mut world, _) = world(5, 0, 500);
+        let (mut world, _) = world(0, 500);
         let set = |name: &'static str, ms| {
             let (context, expiry) = (WriteContext::Known, Expiry::After(ms));
             Request::new(Op::Put { key: Key::plain(name), value: name.into(), context, expiry })
@@ -117,16 +113,16 @@ fn a_lost_value_with_a_ttl_is_restored_unless_a_fast_clock_may_have_purged_it() 
 }
 
 #[test]
-fn the_passes_after_a_rollback_wait_until_the_shard_knows_of_the_upgrade() {
-    let (mut world, keys) = world(4, 1, CONTENT_CHECK_PAUSE_MS);
-    run_for(&mut world, 10_000);
+fn the_passes_after_a_rollback_wait_for_the_first_layout() {
+    let (mut world, keys) = world(1, CONTENT_CHECK_PAUSE_MS);
+    world.crash(1);
+    world.nodes[1].has_layout = false;
+    world.restart(1);
     world.table(1, &keys[0]).lose(&keys[0]);
-    world.sent.clear();
     world.nodes[1].units[0].shard.recheck_contents(world.now.mono);
-    world.publish();
-    run_for(&mut world, 5_000);
-    assert!(world.sent.is_empty(), "{:?}", world.sent);
-    Arc::make_mut(&mut world.layout).feature_level = 5;
+    run_for(&mut world, 30_000);
+    assert_eq!(repairs(&world), [0, 0, 0]);
+    world.nodes[1].has_layout = true;
     world.publish();
     run_for(&mut world, 5_000);
     assert_eq!(repairs(&world), [0, 1, 0]);

@@ -6,15 +6,14 @@ use super::harness::world::{Faults, World, get, put};
 use crate::api::{Consistency, Op, Reply, Request, Scan, Variation, WriteContext};
 use crate::causality::{Entry, Overwrite};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::redis::Evaluated;
 
 const COUNT: Op = Op::Count { bucket: BucketId(0) };
 const VERIFY: Op = Op::Verify { from: PartitionId(0), limit: 256, keys: false };
 
 /// Three nodes of two shards, with 256 partitions and one key.
-fn sparse_world(level: u32) -> (World, Key) {
+fn sparse_world() -> (World, Key) {
     let faults = Faults { delay_us: 200, sync_us: 300, ..Faults::default() };
-    let (mut world, key) = (World::new(1, 3, 2, 3, 256, faults).at_level(level), Key::plain("key"));
+    let (mut world, key) = (World::new(1, 3, 2, 3, 256, faults), Key::plain("key"));
     assert!(world.call(0, put(&key, "value", WriteContext::Known)).has_written());
     world.run();
     (world, key)
@@ -35,9 +34,10 @@ fn listing() -> Op {
     Op::Scan(Scan { bucket, cursor: Token(0), limit: 1_000, prefix, pattern, values: false })
 }
 
-fn occupied(world: &mut World, node: usize, op: Op) -> Vec<i64> {
+fn occupied(world: &mut World, node: usize, op: Op) -> Vec<u32> {
     let request = Request { variation: Some(Variation::Occupied), ..Request::new(op) };
-    Evaluated::in_reply(&world.call(node, request)).expect("it is a list").sums()
+    let Reply::Occupied(partitions) = world.call(node, request) else { panic!("it is a list") };
+    partitions
 }
 
 fn outline(world: &mut World, node: usize, key: &Key, level: Consistency) -> Vec<Entry> {
@@ -47,32 +47,30 @@ fn outline(world: &mut World, node: usize, key: &Key, level: Consistency) -> Vec
 }
 
 #[test]
-fn requests_about_the_whole_ring_ask_shards_from_level_5_on() {
-    for (level, expected) in [(4, 512..2_000), (5, 1..12)] {
-        let (mut world, _) = sparse_world(level);
-        for op in [COUNT, listing(), VERIFY] {
-            world.sent.clear();
-            match world.call(0, Request::new(op.clone())) {
-                Reply::Page(page) => assert_eq!((page.items.len(), page.next), (1, Token(0))),
-                Reply::Verified(found) => {
-                    assert_eq!(found.partitions.iter().filter(|it| it.is_equal()).count(), 256);
-                }
-                reply => assert_eq!(reply, Reply::Count(1)),
+fn requests_about_the_whole_ring_ask_shards_instead_of_partitions() {
+    let (mut world, _) = sparse_world();
+    for op in [COUNT, listing(), VERIFY] {
+        world.sent.clear();
+        match world.call(0, Request::new(op.clone())) {
+            Reply::Page(page) => assert_eq!((page.items.len(), page.next), (1, Token(0))),
+            Reply::Verified(found) => {
+                assert_eq!(found.partitions.iter().filter(|it| it.is_equal()).count(), 256);
             }
-            let sent: u64 = world.sent.values().sum();
-            assert!(expected.contains(&sent), "{sent} messages for {op:?} at level {level}");
+            reply => assert_eq!(reply, Reply::Count(1)),
         }
+        let sent: u64 = world.sent.values().sum();
+        assert!((1..12).contains(&sent), "{sent} messages for {op:?}");
     }
 }
 
 #[test]
 fn a_partition_is_not_empty_because_one_replica_is() {
-    let ((mut world, old), new) = (sparse_world(5), Key::plain("new"));
+    let ((mut world, old), new) = (sparse_world(), Key::plain("new"));
     write_without_last_node(&mut world, &new, "value");
     assert_eq!(world.call(2, Request::new(COUNT)), Reply::Count(2));
     let reply = world.call(2, Request::new(listing()));
     assert!(matches!(&reply, Reply::Page(page) if page.items.len() == 2), "{reply:?}");
-    let mut expected = [&old, &new].map(|key| i64::from(world.place(key).0.0));
+    let mut expected = [&old, &new].map(|key| u32::from(world.place(key).0.0));
     expected.sort_unstable();
     assert_eq!(occupied(&mut world, 2, COUNT), expected);
     assert_eq!(occupied(&mut world, 2, VERIFY), expected);
@@ -81,17 +79,16 @@ fn a_partition_is_not_empty_because_one_replica_is() {
 
 #[test]
 fn a_partition_without_a_quorum_of_reports_counts_as_occupied() {
-    let (mut world, _) = sparse_world(5);
+    let (mut world, _) = sparse_world();
     world.crash(1);
     assert_eq!(occupied(&mut world, 0, VERIFY).len(), 256);
     assert_eq!(occupied(&mut world, 0, COUNT).len(), 1, "the silent node is avoided");
-    assert_eq!(occupied(&mut sparse_world(4).0, 0, COUNT).len(), 256);
 }
 
 #[test]
 fn a_read_without_values_fetches_them_only_to_repair() {
     for level in [Consistency::Quorum, Consistency::Strict, Consistency::All] {
-        let (mut world, key) = sparse_world(5);
+        let (mut world, key) = sparse_world();
         assert_eq!(outline(&mut world, 2, &key, level)[0].payload, "");
         write_without_last_node(&mut world, &key, "new");
         assert_eq!(outline(&mut world, 2, &key, level)[0].payload, "new");
@@ -102,7 +99,7 @@ fn a_read_without_values_fetches_them_only_to_repair() {
 
 #[test]
 fn a_read_without_values_repairs_a_corrupt_record_with_its_value() {
-    let (mut world, key) = sparse_world(5);
+    let (mut world, key) = sparse_world();
     world.table(0, &key).damage(&key);
     assert_eq!(outline(&mut world, 0, &key, Consistency::All).len(), 1);
     assert!(!world.table(0, &key).is_corrupt(&key));
@@ -112,7 +109,7 @@ fn a_read_without_values_repairs_a_corrupt_record_with_its_value() {
 #[test]
 fn a_listing_has_a_key_whose_value_outlives_a_copy_of_itself() {
     for (payload, listed) in [("value", 1), ("other", 0)] {
-        let (mut world, key) = sparse_world(5);
+        let (mut world, key) = sparse_world();
         let mut object = world.table(0, &key).holds(&key);
         object.entries[0].rid = 0;
         let mut expired = object.entries[0].clone();

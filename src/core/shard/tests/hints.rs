@@ -280,3 +280,35 @@ fn the_hint_of_a_hot_key_stops_growing_and_replaces_every_earlier_value() {
         }
     }
 }
+
+/// A node that opens the data of an earlier release gets its layout only once a majority is back.
+#[test]
+fn hints_values_and_request_ids_outlast_a_long_wait_for_the_first_layout() {
+    let (mut world, key) = (with_one_replica(FAULTS), Key::plain("k"));
+    let id = RequestId::of_time(world.now.unix_ms, 7);
+    let request = Request { request_id: Some(id), ..put(&key, "v", WriteContext::Known) };
+    let first = written(world.call(0, request.clone()));
+    world.run();
+    let stored = hints(&world);
+    assert!(stored > 0);
+    for node in 0..5 {
+        world.crash(node);
+        world.nodes[node].has_layout = false;
+        world.restart(node);
+    }
+    world.run_until(world.now.mono.plus_ms(30_000));
+    assert!(matches!(world.call(0, get(&key)), Reply::Fault(Fault::NoCluster { .. })));
+    let unit = &mut world.nodes[0].units[0];
+    assert!(unit.shard.review(world.now, &mut unit.table).has_data);
+
+    // Only the hints can now bring the value to the other replicas.
+    world.crash(0);
+    world.nodes.iter_mut().for_each(|node| node.has_layout = true);
+    world.publish();
+    assert_eq!(hints(&world), stored);
+    world.run_until(world.now.mono.plus_ms(10_000));
+    assert!([1, 2].iter().all(|&node| value(&mut world, node, &key).as_deref() == Some("v")));
+    world.heal();
+    assert_eq!(hints(&world), 0);
+    assert_eq!(written(world.call(0, request)).dot, first.dot);
+}

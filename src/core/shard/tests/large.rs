@@ -215,5 +215,4 @@ fn a_script_lists_only_the_keys_in_its_scope() {
 fn a_script_that_names_another_pattern_in_each_run_ends() {
     let script = ["EVAL", "return #redis.call('keys', redis.call('time')[2] .. '*')", "0"];
     assert_eq!(run(&mut cluster(), &script), Value::count(0));
-    assert_refused(&mut cluster().at_level(4), &script, "listing keys is not supported");
 }

@@ -107,8 +107,8 @@ fn the_context_of_a_retry_deletes_a_leftover_attempt_but_no_concurrent_write() {
 
 #[test]
 fn a_leftover_attempt_may_come_from_a_failover_past_a_slow_leader() {
-    // From level 3 on, a second leader writes only after it has read a majority.
-    let mut world = World::new(1, 4, 1, 3, 1, CALM).at_level(2);
+    // Where the log orders writes, a second leader writes only after it has read a majority.
+    let mut world = World::new(1, 4, 1, 3, 1, CALM).keeping_siblings();
     let (_, replica_set) = world.place(&key());
     let outside = (0..4).find(|node| !replica_set.contains(node)).unwrap();
     world.cut = [replica_set[0], replica_set[2]]
@@ -152,14 +152,14 @@ fn an_attempt_that_arrives_after_its_value_was_replaced_changes_nothing() {
 /// left a permanent gap in the clocks of all replicas.
 #[test]
 fn a_retry_that_cannot_return_the_replaced_value_leaves_no_gap_in_the_clocks() {
-    // From level 2 on, a write that returns the old value goes through the log.
-    let mut world = three_nodes().at_level(1);
+    let mut world = three_nodes();
     world.crash(0);
     world.publish();
     world.call(1, forwarded(set("v")));
     written(world.call(2, delete(&key())));
     restart(&mut world, &[1, 2]);
-    let retry = Request { previous: true, ..forwarded(set("v")) };
+    // At any other level, a write that returns the old value goes through the log.
+    let retry = Request { previous: true, level: Consistency::One, ..forwarded(set("v")) };
     assert_eq!(code(world.call(2, retry)), "outcome_unknown");
     written(world.call(2, set("later")));
     written(world.call(2, delete(&key())));
@@ -208,8 +208,8 @@ fn a_retry_marker_is_dropped_after_all_replicas_restart() {
 #[test]
 fn a_settled_retry_marker_is_renewed_when_the_expiry_changes() {
     check_retried_expire(three_nodes(), Consistency::One);
-    // From level 3 on, this retry would go through the log, which knows no plain attempt.
-    check_retried_expire(three_nodes().at_level(2), Consistency::Sloppy);
+    // In an ordinary bucket this retry would go through the log, which knows no plain attempt.
+    check_retried_expire(three_nodes().keeping_siblings(), Consistency::Sloppy);
 }
 
 /// The first attempt is at `one` and is left behind, and the retry is at `level`.

@@ -9,7 +9,6 @@ use crate::api::{
     BatchKind, BucketChange, Concurrent, Consistency, Expiry, Fault, Item, Op, Outcome, Reply,
     Request, WriteContext,
 };
-use crate::cluster::LEVEL_MAX;
 use crate::hash::{Key, PartitionId};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
@@ -80,9 +79,16 @@ impl Case {
         if self.up() >= self.needed() { Outcomes::Fine } else { Outcomes::Refused }
     }
 
-    fn world(self, key: &Key, feature_level: u32) -> World {
-        let mut world =
-            World::new(1, NODES, 1, self.replica_set, 1, FAULTS).at_level(feature_level);
+    fn world(self, key: &Key) -> World {
+        self.prepare(World::new(1, NODES, 1, self.replica_set, 1, FAULTS), key)
+    }
+
+    /// A world in which a delete does not use the log.
+    fn plain_world(self, key: &Key) -> World {
+        self.prepare(World::new(1, NODES, 1, self.replica_set, 1, FAULTS).keeping_siblings(), key)
+    }
+
+    fn prepare(self, mut world: World, key: &Key) -> World {
         let before = world.call(0, put(key, "before", WriteContext::Known));
         assert!(matches!(before, Reply::Written(_)), "{before:?}");
         world.run();
@@ -129,12 +135,11 @@ fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
     let key = Key::plain("k");
     for case in cases() {
         let put = put(&key, "after", WriteContext::Known);
-        // From feature level 3 on a delete uses the log, and silent replicas leave its fate open.
-        let of_delete = if case.known { LEVEL_MAX } else { 2 };
-        for (request, expected, feature_level) in
-            [(put, case.write(), LEVEL_MAX), (delete(&key), case.delete(), of_delete)]
+        // Silent replicas leave the fate of a delete in the log open.
+        let of_delete = if case.known { case.world(&key) } else { case.plain_world(&key) };
+        for (request, expected, mut world) in
+            [(put, case.write(), case.world(&key)), (delete(&key), case.delete(), of_delete)]
         {
-            let mut world = case.world(&key, feature_level);
             let reply = world.call(case.coordinator, Request { level: case.level, ..request });
             assert_eq!(outcome(&reply), expected, "{case:?}: {reply:?}");
             // Bound the run: anti-entropy never stops polling a replica whose failure is
@@ -149,7 +154,7 @@ fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
                 }
             }
         }
-        let mut world = case.world(&key, LEVEL_MAX);
+        let mut world = case.world(&key);
         let reply = world.call(case.coordinator, Request { level: case.level, ..get(&key) });
         assert_eq!(outcome(&reply), case.read(), "{case:?}: {reply:?}");
         if let Reply::Read(read) = &reply {
@@ -162,7 +167,7 @@ fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
 fn available_uses_a_majority_or_else_every_reachable_replica_and_says_which() {
     let key = Key::plain("k");
     for case in cases().filter(|case| case.known && case.level == Consistency::One) {
-        let (mut world, majority) = (case.world(&key, LEVEL_MAX), case.replica_set / 2 + 1);
+        let (mut world, majority) = (case.world(&key), case.replica_set / 2 + 1);
         for request in [get(&key), put(&key, "after", WriteContext::Known), delete(&key)] {
             let request = Request { level: Consistency::Available, ..request };
             let reply = world.call(case.coordinator, request);
@@ -230,7 +235,7 @@ fn a_write_at_available_succeeds_beside_a_dead_replica_and_one_without_its_vote(
 fn a_read_at_available_succeeds_before_the_failures_are_detected() {
     let (key, level) = (Key::plain("k"), Consistency::Available);
     let case = Case { replica_set: 3, down: 0b110, coordinator: 0, known: false, level };
-    let reply = case.world(&key, LEVEL_MAX).call(0, Request { level, ..get(&key) });
+    let reply = case.world(&key).call(0, Request { level, ..get(&key) });
     let Reply::Degraded(reply) = reply else { panic!("{reply:?}") };
     assert!(matches!(*reply, Reply::Read(read) if read.siblings.len() == 1));
 }
@@ -332,6 +337,6 @@ fn a_number_of_replicas_overrides_the_default_level() {
     world.cut = [(0, 1), (0, 2)].into();
     world.publish();
     let Reply::Fault(refusal) = world.call(0, get(&key)) else { panic!("it has no majority") };
-    assert!(refusal.to_string().contains("`available`"), "{refusal}");
+    assert!(refusal.to_string().contains("`--level available`"), "{refusal}");
     assert!(matches!(world.call(0, Request { r: Some(1), ..get(&key) }), Reply::Read(_)));
 }

@@ -1,8 +1,10 @@
 //! Every short history of quorum writes, deletes and lost disks on one key, against a register.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use super::harness::world::{Faults, World, delete, put};
+use super::harness::world::{Faults, World, delete, node_id, put};
 use crate::api::{Command, Consistency, Op, Request, WriteContext};
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId};
@@ -89,12 +91,14 @@ fn a_rebuild_leaves_every_replica_with_the_last_quorum_write() {
 fn a_rebuilt_replica_stores_no_long_context_with_a_small_value() {
     let (small, large) = (Key::plain("small"), Key::plain("large"));
     let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
-    // At this level no actor is retired, so a restart adds to the clock as a new node does.
-    let mut world = World::new(7, 3, 1, 3, 1, faults).at_level(2);
-    for number in 0..20 {
-        world.crash(1);
+    let mut world = World::new(7, 22, 1, 3, 1, faults);
+    for (number, newcomer) in (2..22).enumerate() {
+        Arc::make_mut(&mut world.layout).table[0][2] = node_id(newcomer);
+        (0..22).for_each(|node| world.crash(node));
         world.heal();
-        assert!(world.call(1, put(&small, format!("{number}"), WriteContext::Known)).has_written());
+        let request = put(&small, format!("{number}"), WriteContext::Known);
+        assert!(world.call(newcomer, request).has_written());
+        world.run();
     }
     assert!(world.call(1, put(&large, vec![b'v'; 2_000], WriteContext::Known)).has_written());
     world.heal();

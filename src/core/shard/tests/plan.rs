@@ -8,9 +8,7 @@ use bytes::Bytes;
 use super::LEVELS;
 use super::harness::world::{Faults, World, delete, expire, put};
 use crate::api::transaction::Statement;
-use crate::api::{
-    Consistency, Expiry, OnlyIf, Op, Rejection, Request, RequestId, Transaction, WriteContext,
-};
+use crate::api::{Consistency, Expiry, OnlyIf, Op, Request, RequestId, Transaction, WriteContext};
 use crate::hash::{BucketId, Key};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, commands};
@@ -98,25 +96,22 @@ fn multi(lines: &str) -> Transaction {
 fn every_transaction_takes_the_path_that_the_table_gives() {
     use Consistency::{One, Quorum};
     use TransactionPath::{Batch, Keyless, Log, Spanning, SpanningUnlessBatch};
-    let mut layout = Arc::unwrap_or_clone(World::new(1, 4, 1, 3, 4, FAULTS).layout);
+    let layout = World::new(1, 4, 1, 3, 4, FAULTS).layout;
     let id = RequestId(1);
     // The slots of `a` and `b` lie in the last and the first quarter of the ring.
-    for (lines, level, request_id, at_level_4, at_level_5) in [
-        ("PING", Quorum, None, Ok(Keyless), Keyless),
-        ("SET {a}1 v | INCR {a}2", One, None, Ok(Log), Log),
-        ("SET a v | INCR b", One, None, Err(Rejection::SeveralPartitions.into()), Spanning),
-        ("SET a v | DEL b", One, Some(id), Ok(Batch), Spanning),
-        ("SET a v | DEL b", One, None, Ok(Batch), Batch),
-        ("SET a v | SET b v", One, Some(id), Ok(Batch), Batch),
-        ("SET a v | SET b v", Quorum, Some(id), Ok(Batch), SpanningUnlessBatch(id)),
-        ("SET a v | SET b v", Quorum, None, Ok(Batch), Spanning),
+    for (lines, level, request_id, expected) in [
+        ("PING", Quorum, None, Keyless),
+        ("SET {a}1 v | INCR {a}2", One, None, Log),
+        ("SET a v | INCR b", One, None, Spanning),
+        ("SET a v | DEL b", One, Some(id), Spanning),
+        ("SET a v | DEL b", One, None, Batch),
+        ("SET a v | SET b v", One, Some(id), Batch),
+        ("SET a v | SET b v", Quorum, Some(id), SpanningUnlessBatch(id)),
+        ("SET a v | SET b v", Quorum, None, Spanning),
     ] {
         let mut request = Request { request_id, ..delete(&Key::plain("a")) };
         request.set_consistency(level);
-        for (feature_level, expected) in [(4, at_level_4), (5, Ok(at_level_5))] {
-            layout.feature_level = feature_level;
-            let path = plan_transaction(&multi(lines), &request, &layout, 10);
-            assert_eq!(path, expected, "{lines} at {level:?}, feature level {feature_level}");
-        }
+        let path = plan_transaction(&multi(lines), &request, &layout, 10);
+        assert_eq!(path, expected, "{lines} at {level:?}");
     }
 }

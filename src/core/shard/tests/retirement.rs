@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::harness::world::{Faults, World, node_id, put};
 use crate::api::{Reply, WriteContext};
-use crate::cluster::LEVEL_5;
 use crate::hash::{Key, PartitionId};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
@@ -12,7 +11,6 @@ const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300
 #[test]
 fn clocks_stay_small_if_busy_nodes_restart_in_quick_succession() {
     let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
-    Arc::make_mut(&mut world.layout).feature_level = LEVEL_5;
     // A busy partition has no digest to gossip.
     world.gossips = false;
     for number in 0..45 {

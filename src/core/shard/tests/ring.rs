@@ -3,7 +3,7 @@
 use super::harness::world::node_id;
 use crate::cluster::{ClusterId, LEVEL_MAX, Layout, Role};
 
-/// A layout at the newest level, of `nodes` nodes with `replica_set` replicas per partition.
+/// A layout of `nodes` nodes with `replica_set` replicas per partition.
 pub(super) fn layout(nodes: usize, replica_set: usize, partitions: u16) -> Layout {
     let roles = (0..nodes).map(|index| {
         let role = Role {

@@ -551,7 +551,7 @@ fn a_cursor_of_another_cluster_is_refused_and_a_place_on_the_ring_is_not() {
     let known = rest(&mut world, first.next);
     assert_eq!(first.items.len() + known.len(), 30);
     assert_eq!(rest(&mut world, first.next.block()), known);
-    let other = first.next.with_cluster_tag(first.next.mark() % (CURSOR_MARKS - 1) + 1);
+    let other = first.next.with_cluster_tag(first.next.cluster_tag() % (CURSOR_MARKS - 1) + 1);
     let conflicts = Op::Conflicts { bucket: BucketId(0), cursor: other, limit: 10 };
     for op in [Op::Scan(scan(other, 10)), conflicts] {
         let Reply::Fault(fault) = world.call(0, Request::new(op)) else { panic!("it is foreign") };

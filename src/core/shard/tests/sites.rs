@@ -8,7 +8,7 @@ use crate::api::{
     Attempt, BatchKind, Command, Consistency, ConvergentWrite, Expiry, Fault, Item, OnlyIf, Op,
     Reply, Request, RequestId, WriteContext,
 };
-use crate::causality::{ActorExt as _, PartitionClock, SessionToken};
+use crate::causality::{PartitionClock, SessionToken};
 use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::REQUEST_MEMORY_MS;
@@ -24,9 +24,7 @@ fn world(sites: usize, size: usize, partitions: u16) -> World {
     for (index, role) in roles.values_mut().enumerate() {
         role.zone = qualified_zone(&format!("s{}", index / size), "z");
     }
-    let mut layout = Layout::bootstrap(world.layout.cluster, partitions, 3, roles);
-    layout.feature_level = world.layout.feature_level;
-    world.layout = Arc::new(layout);
+    world.layout = Arc::new(Layout::bootstrap(world.layout.cluster, partitions, 3, roles));
     for node in 0..world.nodes.len() {
         world.crash(node);
     }

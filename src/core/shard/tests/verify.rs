@@ -2,14 +2,13 @@
 
 use super::harness::world::{Faults, World, delete, put};
 use crate::api::{Op, Reply, Request, Variation, WriteContext};
-use crate::cluster::LEVEL_MAX;
 use crate::hash::{Key, PartitionId};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 
-/// Three nodes at a feature level, with two partitions.
-fn world(level: u32, keys: &[Key], value: &str) -> World {
-    let mut world = World::new(7, 3, 2, 3, 2, CALM).at_level(level);
+/// Three nodes with two partitions.
+fn world(keys: &[Key], value: &str) -> World {
+    let mut world = World::new(7, 3, 2, 3, 2, CALM);
     for key in keys {
         world.call(0, put(key, value.to_owned(), WriteContext::Known));
     }
@@ -39,34 +38,33 @@ fn keys(count: usize) -> Vec<Key> {
 }
 
 #[test]
-fn another_value_under_the_same_dot_is_found_at_every_level() {
+fn another_value_under_the_same_dot_is_found() {
     let keys = keys(20);
-    for level in 1..=LEVEL_MAX {
-        let mut world = world(level, &keys, "old");
-        assert_eq!(differing(&mut world, true).0, [0, 0, 0]);
-        world.table(1, &keys[3]).alter(&keys[3], "odd");
-        assert_eq!(differing(&mut world, true).0, [0, 1, 0]);
-        assert_eq!(differing(&mut world, false).0, [0, 1, 0]);
-        world.table(2, &keys[4]).lose(&keys[4]);
-        assert_eq!(differing(&mut world, true).0, [0, 1, 1]);
-    }
+    let mut world = world(&keys, "old");
+    assert_eq!(differing(&mut world, true).0, [0, 0, 0]);
+    world.table(1, &keys[3]).alter(&keys[3], "odd");
+    assert_eq!(differing(&mut world, true).0, [0, 1, 0]);
+    assert_eq!(differing(&mut world, false).0, [0, 1, 0]);
+    world.table(2, &keys[4]).lose(&keys[4]);
+    assert_eq!(differing(&mut world, true).0, [0, 1, 1]);
 }
 
 #[test]
 fn a_long_comparison_continues_at_a_hash_slot_and_counts_each_key_once() {
-    let keys = keys(60);
-    let mut world = world(2, &keys, &"v".repeat(30_000));
+    // A listing has no values, so only long keys fill its pages.
+    let keys: Vec<_> = (0..400).map(|number| Key::plain(format!("{number:04000}"))).collect();
+    let mut world = world(&keys, "old");
     for key in &keys {
         world.table(2, key).alter(key, "odd");
     }
     let (differing, requests) = differing(&mut world, true);
-    assert!(differing == [0, 0, 60] && requests > 4, "{differing:?} in {requests} requests");
+    assert!(differing == [0, 0, 400] && requests > 4, "{differing:?} in {requests} requests");
 }
 
 #[test]
 fn a_replica_that_only_lags_has_not_diverged() {
     let keys = keys(20);
-    let mut world = world(LEVEL_MAX, &keys, "old");
+    let mut world = world(&keys, "old");
     (world.gossips, world.loses_syncs) = (false, true);
     world.cut.extend([(0, 2), (1, 2)]);
     world.publish();

@@ -36,7 +36,7 @@ pub(crate) fn check_request(layout: &Layout, request: &Request) -> Result<(), Fa
 #[inline]
 pub(crate) fn check_command(layout: &Layout, command: &Command) -> Option<Result<(), Fault>> {
     if let Command::Transaction(transaction) = command {
-        let (epoch, _) = transaction.relocation()?;
+        let epoch = transaction.relocation.as_ref()?.epoch;
         let is_current = layout
             .conversion(transaction.bucket.id())
             .is_some_and(|conversion| conversion.epoch == epoch);

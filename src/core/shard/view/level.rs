@@ -6,7 +6,7 @@
 
 use super::ShardView;
 use crate::api::{Consistency, Mode, Request};
-use crate::cluster::{Layout, LayoutSitesExt};
+use crate::cluster::Layout;
 use crate::hash::PartitionId;
 use crate::shard::protocol::BATCH_LOG_BUCKET;
 
@@ -95,7 +95,7 @@ impl Demand {
 
     #[inline(always)]
     pub(super) fn size(self, replicas: usize) -> usize {
-        let by_level = self.level.level().required(replicas);
+        let by_level = self.level.required(replicas);
         self.number.map_or(by_level, |number| usize::from(number).min(replicas))
     }
 }

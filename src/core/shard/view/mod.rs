@@ -1,5 +1,5 @@
 //! Layer 2: what a shard derives from the cluster view. That is where keys live, which nodes can be
-//! reached, and which policies and features apply.
+//! reached, and which policies apply.
 
 pub(crate) mod conversion;
 mod level;
@@ -12,14 +12,11 @@ mod sites;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::api::{Capability, Fault, Merge, Mode};
-use crate::causality::{NodeId, Overwrite};
-use crate::cluster::{
-    Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, RefusedRequests, View,
-};
+use crate::api::{Fault, Merge, Mode};
+use crate::causality::NodeId;
+use crate::cluster::{Layout, Phase, RefusedRequests, View};
 use crate::hash::{BucketId, Key, PartitionId};
-use crate::planted::{ExtraBug, planted};
-use crate::shard::protocol::{Message, Nack, describe_refusal, overloaded};
+use crate::shard::protocol::{Nack, describe_refusal, overloaded};
 pub(crate) use level::{Demand, resolve_level};
 pub(crate) use plan::{Facts, Path, is_ordered_change, plan_at_leader};
 pub(crate) use quorum::Quorum;
@@ -69,6 +66,10 @@ impl ShardView {
 
     pub(crate) fn layout(&self) -> Option<&Layout> {
         self.get()?.layout.as_deref()
+    }
+
+    pub(crate) fn has_layout(&self) -> bool {
+        self.layout().is_some()
     }
 
     /// The layout, or the fault that explains why there is none.
@@ -171,7 +172,9 @@ impl ShardView {
     pub(crate) fn no_cluster(&self) -> Fault {
         let detail = match self.get().map(|view| &view.phase) {
             None => String::from("the node is starting"),
-            Some(Phase::Unborn(detail) | Phase::Refused(detail)) => detail.clone(),
+            Some(Phase::Unborn(detail) | Phase::Upgrading(detail) | Phase::Refused(detail)) => {
+                detail.clone()
+            }
             Some(Phase::Member) => String::from("the node is about to adopt the layout"),
         };
         Fault::NoCluster { detail }
@@ -197,25 +200,6 @@ impl ShardView {
         layout.fallbacks_in(partition, layout.site_of(me))
     }
 
-    /// The layout, if the cluster has `capability`, which the second release added.
-    pub(crate) fn upgraded_layout(
-        &self,
-        capability: Capability,
-        what: &str,
-    ) -> Result<&Layout, Fault> {
-        let layout = self.require_layout()?;
-        if layout.supports(capability) {
-            return Ok(layout);
-        }
-        Err(Fault::NotSupported {
-            what: what.to_owned(),
-            instead: String::from(
-                "the cluster still uses the formats of the first release; upgrade every node, then \
-                 run `peerage cluster upgrade`",
-            ),
-        })
-    }
-
     /// Whether a key's siblings are kept until a write supersedes them.
     pub(crate) fn keeps_losers(&self, key: &Key) -> bool {
         self.layout().is_some_and(|layout| layout.keeps_losers(key))
@@ -231,17 +215,6 @@ impl ShardView {
         self.layout().is_some_and(|layout| layout.orders_writes(key))
     }
 
-    /// The losers that expire with a plain write of a key, unless it keeps them.
-    pub(crate) fn overwrite(&self, key: &Key) -> Overwrite {
-        if self.supports(Capability::LosersExpire) && !key.bucket.is_internal() {
-            Overwrite::AllValues
-        } else if self.orders_writes(key) {
-            Overwrite::LogValues
-        } else {
-            Overwrite::None
-        }
-    }
-
     pub(crate) fn has_renewals(&self) -> bool {
         self.layout().is_some_and(Layout::has_renewals)
     }
@@ -252,24 +225,6 @@ impl ShardView {
 
     pub(crate) fn is_linearizable(&self, bucket: BucketId) -> bool {
         self.layout().is_some_and(|layout| layout.is_linearizable(bucket))
-    }
-
-    /// Whether the cluster has `capability`. A node without a layout has none.
-    #[inline]
-    pub(crate) fn supports(&self, capability: Capability) -> bool {
-        self.layout().is_some_and(|layout| layout.supports(capability))
-    }
-
-    /// A request as a [`Message::Settled`], if that `is_needed` and every node understands it.
-    pub(crate) fn settled_if(&self, is_needed: bool, request: Message) -> Message {
-        if planted(ExtraBug::NewMessageBeforeUpgrade) && is_needed {
-            return Message::Settled(Box::new(request));
-        }
-        if is_needed && self.supports(Capability::SettledRequests) {
-            Message::Settled(Box::new(request))
-        } else {
-            request
-        }
     }
 
     #[inline]

@@ -5,7 +5,7 @@
 //! coordinator may not have had the newest layout.
 
 use super::{ShardView, conversion};
-use crate::api::{Capability, Command, Expiry, Fault, Op, PlacedBucket};
+use crate::api::{Command, Fault, Op, PlacedBucket};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, Key};
 
@@ -27,8 +27,7 @@ impl ShardView {
         }
         let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
         let mut keys = op.key().into_iter().chain(items.iter().map(|item| &item.key));
-        let is_foreign = matches!(op, Op::Expire { .. })
-            || !self.supports(Capability::ConvergentExpiry) && has_ttl(op);
+        let is_foreign = matches!(op, Op::Expire { .. });
         let fits = |key: &Key| !layout.is_convergent(key.bucket) || !is_foreign;
         keys.try_for_each(|key| {
             check(layout, key.bucket, |placed| placed.has_placed(key) && fits(key))
@@ -115,18 +114,10 @@ fn check(
 }
 
 /// Whether an operation is a MULTI with keys.
-pub(crate) fn is_block(op: &Op) -> bool {
+fn is_block(op: &Op) -> bool {
     let Op::Conditional(command) = op else { return false };
     let Command::Transaction(transaction) = &**command else { return false };
     transaction.is_block && !transaction.keys.is_empty()
-}
-
-/// Whether an operation sets or changes an expiry.
-pub(crate) fn has_ttl(op: &Op) -> bool {
-    if let Op::Batch { items, .. } = op {
-        return items.iter().any(|item| item.expiry != Expiry::Never);
-    }
-    matches!(op, Op::Expire { .. }) || op.expiry() != Expiry::Never
 }
 
 /// Whether a command reads the members of a collection, which needs no log if that is convergent.

@@ -42,10 +42,10 @@ mod transactions;
 use super::placement::reads_members;
 use super::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::api::size::Size;
-use crate::api::{Capability, Command, Consistency, Expiry, Op, Request, WriteContext};
-use crate::causality::{ActorExt, NodeId, Object};
+use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
+use crate::causality::{NodeId, Object};
 use crate::hash::Key;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 pub(crate) use calls::{Isolation, may_share_log, plan_isolation, resolve_read};
 pub(crate) use transactions::{
     AttemptPath, TransactionPath, is_spanning_script, may_wait_across_partitions, plan_attempt,
@@ -125,14 +125,13 @@ pub(crate) fn plan_at_leader(
         Path::Log
     } else if let Op::Delete { key, .. } = &request.op
         && Demand::of_write(request).is_local()
-        && view.supports(Capability::LoggedLocalDeletes)
         && view.orders_writes(key)
         && (may_be_in_log() || found.dots().any(|dot| dot.actor.is_log()))
         && view
             .place(key)
             .is_ok_and(|place| Quorum::majority(&place.replica_set).is_reachable(view))
     {
-        if planted(ExtraBug::LocalDeleteBypassesLog) {
+        if planted(Bug::LocalDeleteBypassesLog) {
             return Path::Plain;
         }
         Path::LogOrPlain
@@ -161,12 +160,10 @@ fn plan_command(command: &Command, view: &ShardView) -> Path {
 
 /// Whether keys lie in several partitions, whose logs can commit together.
 fn spans<'a>(view: &ShardView, keys: impl Iterator<Item = &'a Key>) -> bool {
-    view.layout()
-        .filter(|layout| layout.partitions > 1 && view.supports(Capability::SpanningTransactions))
-        .is_some_and(|layout| {
-            let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
-            partitions.next().is_some_and(|first| partitions.any(|other| other != first))
-        })
+    view.layout().filter(|layout| layout.partitions > 1).is_some_and(|layout| {
+        let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
+        partitions.next().is_some_and(|first| partitions.any(|other| other != first))
+    })
 }
 
 /// The second table of this module, for a write of one key in an ordinary masterless bucket.
@@ -223,7 +220,7 @@ pub(crate) fn is_ordered_change(
     has_plain_attempt: &dyn Fn(&Key) -> bool,
 ) -> bool {
     let (Op::Delete { key, .. } | Op::Expire { key, .. }) = &request.op else { return false };
-    if planted(ExtraBug::DeleteBypassesLog) || planted(Bug::DeletedUnheard) {
+    if planted(Bug::DeleteBypassesLog) || planted(Bug::DeletedUnheard) {
         return false;
     }
     may_be_ordered(request, key, view, has_plain_attempt)
@@ -238,7 +235,7 @@ fn may_be_ordered(
     view: &ShardView,
     has_plain_attempt: &dyn Fn(&Key) -> bool,
 ) -> bool {
-    if planted(ExtraBug::LocalDeleteUsesLog) {
+    if planted(Bug::LocalDeleteUsesLog) {
         return view.orders_writes(key) && !has_plain_attempt(key);
     }
     view.orders_writes(key)
@@ -253,6 +250,5 @@ fn may_wait_for_log(request: &Request, view: &ShardView, place: &KeyPlacement) -
         && Demand::of_read(request).needs_majority(replicas.len());
     let has_majority = || reads_majority || Quorum::majority(replicas).is_reachable(view);
     // At `local` the plain path would succeed, and two sites could take the same old value.
-    view.supports(Capability::Consensus)
-        && (writes.is_local() || writes.needs_majority(replicas.len()) && has_majority())
+    writes.is_local() || writes.needs_majority(replicas.len()) && has_majority()
 }

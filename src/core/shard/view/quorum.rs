@@ -14,7 +14,7 @@ use crate::api::{Consistency, Fault, Request};
 use crate::causality::NodeId;
 use crate::cluster::SiteId;
 use crate::hash::PartitionId;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::{byte, unavailable};
 
 /// The answers that a request needs from the replicas of one partition.
@@ -205,7 +205,7 @@ impl<'a> Quorum<'a> {
         let lacks =
             |set: Self| set.size.saturating_sub(set.members().filter(|&node| has(node)).count());
         let missing = |set: Self| match set.scope {
-            Scope::EachSite(_) if planted(ExtraBug::EachIgnoresSites) => lacks(set),
+            Scope::EachSite(_) if planted(Bug::EachIgnoresSites) => lacks(set),
             Scope::EachSite(_) => lacks(set).max(set.groups().map(lacks).sum()),
             Scope::All | Scope::Site(..) => lacks(set),
         };

@@ -4,9 +4,9 @@ use super::ShardView;
 use crate::api::Fault;
 use crate::causality::NodeId;
 use crate::cluster::ring::Stage;
-use crate::cluster::{LayoutRingExt, LayoutSitesExt, SiteId, View};
+use crate::cluster::{SiteId, View};
 use crate::hash::PartitionId;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 /// The site of every member, for lookups on the request path.
 #[derive(Debug, Default)]
@@ -74,7 +74,7 @@ impl ShardView {
         let Some(layout) = self.layout().filter(|_| self.has_sites()) else { return false };
         // A site has replicas of every partition or of none.
         let target = layout.joint_replica_set(PartitionId(0));
-        if planted(ExtraBug::LeavingSiteWritesAlone) {
+        if planted(Bug::LeavingSiteWritesAlone) {
             return false;
         }
         layout.stage() == Some(Stage::Joint)

@@ -22,8 +22,10 @@
 //!
 //! # Versions
 //!
-//! Segments and sidecars have format 2, and MANIFEST has the log format of the feature level. The
-//! magic, format number, node id and checksum are at the same offsets in every format, so any
+//! Segments and sidecars have format 2, and MANIFEST has the log format: 2 to 5 are read, and 5 is
+//! written (`wal/format_gate.rs`).
+//!
+//! The magic, format number, node id and checksum are at the same offsets in every format, so any
 //! version can identify a file that it cannot read. It then refuses to start and changes nothing. A
 //! file written by another node is also refused, and so is a record with a valid checksum but an
 //! unknown kind or flag.

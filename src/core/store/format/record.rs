@@ -85,9 +85,9 @@
 //!
 //! With the tag 63, the payload is a reference to a Value record.
 //!
-//! From feature level 3, a path of one zero byte marks a value that hides the losing siblings from
-//! the consensus log, also after it expires. From level 4, that byte or a 1 may be followed by two
-//! u64: the dot of the value whose expiry this entry has changed.
+//! The first byte of a value's path says which losing siblings expire with it: 0 those from the
+//! consensus log, 1 none, and 2 all (`causality/overwrite.rs`). It may be followed by two u64: the
+//! dot of the value whose expiry this entry has changed.
 //!
 //! A *stamp* is the idempotency record of a request:
 //!
@@ -685,7 +685,7 @@ mod tests {
 
     fn stamp() -> Stamp {
         let (id, dot) = (RequestId(0x0102_0304 << 96 | 5), dot(3, 300));
-        Stamp { id, at_ms: 9, dot, print: 0x0a0b, existed: true, owed: false }
+        Stamp { id, at_ms: 9, dot, fingerprint: 0x0a0b, existed: true, in_logged_batch: false }
     }
 
     fn sealed(bytes: &mut BytesMut, seed: Seed, offset: u64) -> (Header, Bytes) {
@@ -746,7 +746,7 @@ mod tests {
         let key = Key { token: Token(0x0102_0304_0506_0708), ..record().key };
         encode_write(&mut bytes, &Record { key, ..record() });
         let (_, bytes) = sealed(&mut bytes, Seed::new(0, 1), 64);
-        let hex = bytes.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
+        let hex = hex::encode(&bytes);
         let expected = concat!(
             "c6e946ab",
             "98000000",
@@ -795,12 +795,12 @@ mod tests {
         encode_write(&mut stamped, &Record { stamp: Some(stamp()), ..record() });
         let end = stamped.len() - usize::from(Header::decode(&stamped).unwrap().padding);
         let bytes = &stamped[plain.len() - padding..end];
-        let hex = bytes.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
+        let hex = hex::encode(bytes);
         let expected = concat!(
             "05000000000000000000000004030201", // id
             "0900000000000000",                 // milliseconds
             "0300000000000000ac02",             // dot
-            "0b0a000000000000",                 // print
+            "0b0a000000000000",                 // fingerprint
             "01",
         );
         assert_eq!(hex, expected);

@@ -77,9 +77,9 @@ use crate::store::messages::WalError;
 
 /// The size of the segment header, which precedes the first record.
 pub(in crate::store) const SEGMENT_HEADER_BYTES: usize = 64;
-/// The format of segments and sidecars, and of MANIFEST at feature level 1: the oldest one read.
+/// The format of segments and sidecars, and the oldest one of MANIFEST that is read.
 pub(in crate::store) const FORMAT: u16 = 2;
-/// The format of MANIFEST at feature level 3. At level 2 it is 3.
+/// The log format, in which MANIFEST is written.
 pub(in crate::store) const FORMAT_MAX: u16 = 5;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"PEERSEG1";
@@ -182,14 +182,10 @@ impl Segment {
 
 /// Encodes MANIFEST. The list is stored twice, because nothing else records which segments make up
 /// the WAL.
-pub(in crate::store) fn encode_manifest(
-    node: NodeId,
-    format: u16,
-    segments: &[&Segment],
-) -> Vec<u8> {
+pub(in crate::store) fn encode_manifest(node: NodeId, segments: &[&Segment]) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.put_slice(&MANIFEST_MAGIC);
-    bytes.put_u16_le(format);
+    bytes.put_u16_le(FORMAT_MAX);
     bytes.put_u16_le(TWO_COPIES);
     let count = u32::try_from(segments.len()).expect("segment numbers are 24 bits long");
     bytes.put_u32_le(count);

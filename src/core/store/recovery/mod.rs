@@ -63,7 +63,7 @@ use super::format::sidecar::Summary;
 use super::messages::{CorruptRegion, WalConfig, WalError};
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use replay::Replay;
 
 /// The chunk size for a segment that cannot be read whole.
@@ -621,7 +621,7 @@ impl Recovery {
         let contents = segment_reader::resolve(&segment, &bytes, found, expected);
         let hiding = segment_reader::hides_torn_start(&contents).filter(|_| expected.newest);
         let bad = hiding.or(segment_reader::first_torn(&tail, &contents));
-        let bad = bad.filter(|_| !planted(ExtraBug::RotTakenForTornTail));
+        let bad = bad.filter(|_| !planted(Bug::RotTakenForTornTail));
         let Some((repaired, offset)) =
             bad.and_then(|offset| bit_repair::repair(&bytes, segment.seed(), offset))
         else {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::sorter::Sorter;
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::{HINT_BUCKET, MemoryBudget, REFUSED_BUCKET, Stamp, TOKEN_TOMBSTONE_BUCKET};
 use crate::store::disk::FileName;
 use crate::store::format::codec::to_usize;
@@ -163,7 +163,7 @@ impl Replay {
         self.first_lsn = self.first_lsn.into_iter().chain(summary.first_lsn).min();
         self.last_lsn = self.last_lsn.max(summary.last_lsn());
         self.take_values(&mut summary.drafts);
-        if planted(ExtraBug::SharedVotesNotRecovered) {
+        if planted(Bug::SharedVotesNotRecovered) {
             summary.drafts.retain(|draft| draft.place.counts_as_live());
         }
         let mut tokens = Vec::with_capacity(summary.drafts.len());

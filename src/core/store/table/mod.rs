@@ -295,11 +295,6 @@ impl Store {
         None
     }
 
-    #[doc(hidden)]
-    pub fn on_note(&mut self, note: WalNotification) -> Option<Seq> {
-        self.on_notification(note)
-    }
-
     /// Takes the disk reads requested since the last call. Each must be completed.
     pub fn take_reads(&mut self) -> Vec<ReadRequest> {
         if !self.bulk.arrived.is_empty() {
@@ -368,11 +363,6 @@ impl Store {
     /// The number of corrupt records found since startup.
     pub fn corrupt_reads(&self) -> u64 {
         self.damaged_reads
-    }
-
-    #[doc(hidden)]
-    pub fn damaged_reads(&self) -> u64 {
-        self.corrupt_reads()
     }
 
     fn on_placed(&mut self, placed: Placed) -> Option<Seq> {
@@ -564,11 +554,6 @@ impl Store {
     /// Whether a corrupt record was found and not yet reported to the shard.
     pub fn has_found_corruption(&self) -> bool {
         !self.damaged.is_empty()
-    }
-
-    #[doc(hidden)]
-    pub fn has_found_damage(&self) -> bool {
-        self.has_found_corruption()
     }
 
     fn on_corrupt(&mut self, reading: Reading) {

@@ -22,10 +22,10 @@ use smallvec::SmallVec;
 
 use super::index::{Entry, PositionHint};
 use super::{Pending, Reading, Store, Written};
-use crate::causality::{ActorExt, Entry as Sibling, Object};
+use crate::causality::{Entry as Sibling, Object};
 use crate::hash::{PartitionId, Token};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::{ACCEPTOR_BUCKET, IndexEntry, Lookup, Record, Seq};
 use crate::store::format::codec::to_usize;
 use crate::store::format::commit::Tally;
@@ -49,7 +49,7 @@ pub(in crate::store) struct Values {
     /// By the token and fingerprint of the holder's key.
     pub(super) holders: BTreeMap<(Token, u64), References>,
     pub(in crate::store) last_serial: u64,
-    /// The length from which payloads are shared; `None` before log format 5.
+    /// The length from which payloads are shared; `None` until the first turn.
     pub(super) bytes_min: Option<usize>,
     /// The parts of each holder that is being read, so that none is evicted before the last comes.
     gathered: BTreeMap<Token, BTreeMap<Location, Bytes>>,
@@ -127,9 +127,9 @@ impl Values {
 }
 
 impl Store {
-    /// Sets the length from which payloads are shared. That needs log format 5.
-    pub(crate) fn share_values_from(&mut self, bytes_min: Option<usize>) {
-        self.values.bytes_min = bytes_min;
+    /// Sets the length from which payloads are shared.
+    pub(crate) fn share_values_from(&mut self, bytes_min: usize) {
+        self.values.bytes_min = Some(bytes_min);
     }
 
     /// Like [`encode_write`], but shares the large payloads. The references are counted already.
@@ -168,7 +168,7 @@ impl Store {
             let Some(stored) = self.values.stored.get_mut(&id) else { continue };
             stored.references -= 1;
             let place = stored.place;
-            if stored.references == 0 || planted(ExtraBug::ValueFreedWithVote) {
+            if stored.references == 0 || planted(Bug::ValueFreedWithVote) {
                 self.values.stored.remove(&id);
                 self.free(place);
             }

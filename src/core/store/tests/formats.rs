@@ -3,24 +3,35 @@
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
-use crate::cluster::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
 use crate::hash::Key;
 use crate::shard::Seq;
 use crate::store::format::record::{Kind, Seed, checksum};
-use crate::store::format::segment::decode_manifest;
+use crate::store::format::segment::{FORMAT, FORMAT_MAX, decode_manifest};
 use crate::store::format::segment_reader::{Found, find};
 use crate::store::{FileName, WalError};
 
 const SEGMENT_BYTES: u64 = 4096;
 
-fn manifest_format(node: &Node) -> u8 {
-    node.disk.bytes(FileName::Manifest)[8]
+fn manifest_format(disk: &MemoryDisk) -> u16 {
+    disk.bytes(FileName::Manifest)[8].into()
+}
+
+/// A copy of the disk, whose MANIFEST has `value` at the offset `field`, and a valid checksum.
+fn with_manifest_field(node: &Node, field: usize, value: &[u8]) -> MemoryDisk {
+    let mut disk = node.disk.clone();
+    disk.damage(FileName::Manifest, |bytes| {
+        let mut list = bytes[..bytes.len() / 2 - 4].to_vec();
+        list[field..field + value.len()].copy_from_slice(value);
+        list.extend(crc32c::crc32c(&list).to_le_bytes());
+        *bytes = list.repeat(2);
+    });
+    disk
 }
 
 fn node_with_a_key() -> Node {
     let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
     node.put(&Key::plain("key"), Some(b"value"));
-    node.put_control(Seq(1), 3, b"level 1");
+    node.put_control(Seq(1), 3, b"old");
     node.restart()
 }
 
@@ -48,58 +59,41 @@ fn with_field(node: &Node, record: &Found, field: usize, value: &[u8]) -> Memory
 }
 
 #[test]
-fn manifest_is_format_3_before_the_first_new_record_wherever_the_power_fails() {
-    let mut outcomes = [0, 0];
-    for turns in 0..40 {
-        let mut node = node_with_a_key();
-        assert_eq!(manifest_format(&node), 2);
-        node.put_control(Seq(1), SLOT_LOG_FORMAT, b"marker");
-        node.put_control(Seq(2), 3, b"level 2");
-        for _ in 0..turns {
-            node.turn();
+fn an_older_manifest_is_replaced_before_the_first_new_record_wherever_the_power_fails() {
+    let old = node_with_a_key();
+    for format in FORMAT..FORMAT_MAX {
+        let mut outcomes = [0, 0];
+        for turns in 0..40 {
+            let disk = with_manifest_field(&old, 8, &format.to_le_bytes());
+            let mut node = Node::begin(config(1, SEGMENT_BYTES), disk, 2);
+            while node.stores.is_empty() {
+                node.turn();
+            }
+            node.put_control(Seq(1), 3, b"new");
+            for _ in 0..turns {
+                node.turn();
+            }
+            for disk in node.disk.after_every_loss_of_power() {
+                let found = manifest_format(&disk);
+                let mut node = Node::start(config(1, SEGMENT_BYTES), disk, 3);
+                let has_new = node.control[&3] != b"old"[..];
+                assert!(found == FORMAT_MAX || !has_new, "format {format} after {turns} turns");
+                assert_eq!(node.value(&Key::plain("key")), Ok(Some(b"value".to_vec())));
+                outcomes[usize::from(has_new)] += 1;
+            }
         }
-        for disk in node.disk.after_every_loss_of_power() {
-            let format = disk.bytes(FileName::Manifest)[8];
-            let mut node = Node::start(config(1, SEGMENT_BYTES), disk, 2);
-            let has_new =
-                node.control.contains_key(&SLOT_LOG_FORMAT) || node.control[&3] != b"level 1"[..];
-            assert!(format == 3 || !has_new, "after {turns} turns");
-            assert_eq!(node.value(&Key::plain("key")), Ok(Some(b"value".to_vec())));
-            outcomes[usize::from(has_new)] += 1;
-        }
+        assert!(outcomes.iter().all(|&count| count > 0), "{outcomes:?}");
     }
-    assert!(outcomes.iter().all(|&count| count > 0), "{outcomes:?}");
 }
 
 #[test]
-fn format_3_stays_through_restarts_and_the_loss_of_manifest() {
+fn a_new_wal_has_the_newest_format_and_keeps_it_through_the_loss_of_manifest() {
     let mut node = node_with_a_key();
-    node.put_control(Seq(1), SLOT_LOG_FORMAT, b"marker");
-    let mut node = node.restart();
-    node.settle();
-    assert_eq!(manifest_format(&node), 3);
+    assert_eq!(manifest_format(&node.disk), FORMAT_MAX);
     node.disk.lose_file(FileName::Manifest);
     let mut node = Node::start(config(1, SEGMENT_BYTES), node.disk, 3);
     node.settle();
-    assert_eq!(manifest_format(&node), 3);
-}
-
-#[test]
-fn format_4_follows_format_2_or_3_and_is_never_lowered() {
-    let (third, fourth) = (SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4);
-    for slots in [&[fourth][..], &[third, fourth], &[fourth, third]] {
-        let mut node = node_with_a_key();
-        for (seq, &slot) in (1..).zip(slots) {
-            node.put_control(Seq(seq), slot, b"marker");
-            node.turn();
-        }
-        let mut node = node.restart();
-        assert_eq!(manifest_format(&node), 4, "{slots:?}");
-        node.disk.lose_file(FileName::Manifest);
-        let mut node = Node::start(config(1, SEGMENT_BYTES), node.disk, 3);
-        node.settle();
-        assert_eq!(manifest_format(&node), 4, "{slots:?}");
-    }
+    assert_eq!(manifest_format(&node.disk), FORMAT_MAX);
 }
 
 #[test]
@@ -155,13 +149,7 @@ fn a_manifest_with_an_impossible_length_or_lsn_is_corrupt() {
     let node = node_with_a_key();
     // The length, the first LSN and the next LSN of the first segment.
     for field in [48, 56, 64] {
-        let mut disk = node.disk.clone();
-        disk.damage(FileName::Manifest, |bytes| {
-            let mut list = bytes[..bytes.len() / 2 - 4].to_vec();
-            list[field..field + 8].fill(0xff);
-            list.extend(crc32c::crc32c(&list).to_le_bytes());
-            *bytes = list.repeat(2);
-        });
+        let disk = with_manifest_field(&node, field, &[0xff; 8]);
         let mut node = Node::start(config(1, SEGMENT_BYTES), disk, 2);
         assert!(node.damage.regions.iter().any(|it| it.file == FileName::Manifest), "{field}");
         assert_eq!(node.value(&Key::plain("key")), Ok(Some(b"value".to_vec())));

@@ -16,7 +16,14 @@ const SEGMENT_BYTES: u64 = 4096;
 fn put_named(node: &mut Node, key: &Key, id: u128) -> Stamp {
     let mut record = node.record(key, Some(b"a value"));
     let dot = record.dots[0];
-    let stamp = Stamp { id: RequestId(id), at_ms: 5, dot, print: 77, existed: true, owed: false };
+    let stamp = Stamp {
+        id: RequestId(id),
+        at_ms: 5,
+        dot,
+        fingerprint: 77,
+        existed: true,
+        in_logged_batch: false,
+    };
     record.stamp = Some(stamp);
     node.put_records(vec![record]);
     node.settle();

@@ -19,7 +19,7 @@ fn start(config: WalConfig) -> Node {
 
 fn sharing(mut node: Node) -> Node {
     for store in &mut node.stores {
-        store.share_values_from(Some(VALUE_BYTES_MIN));
+        store.share_values_from(VALUE_BYTES_MIN);
     }
     node
 }
@@ -171,7 +171,7 @@ fn an_outline_equals_the_shortened_object_and_reads_no_value() {
         let entry = &mut write.object.entries[0];
         (entry.rid, entry.tag, entry.expiry_ms) = (rid, tag, 5);
         let mut expected = put(&mut node, write.clone()).object;
-        expected.entries[0].shorten(true);
+        expected.entries[0].shorten();
         node = sharing(node.restart());
         assert_eq!(node.stores[0].get_outline(&key).0, Lookup::Cold);
         node.fetch(0);

@@ -502,8 +502,7 @@ impl Wal {
 
     fn begin_manifest(&mut self) -> Task {
         self.maintenance.dirty = false;
-        self.format.writing = self.format.wanted;
-        let bytes = encode_manifest(self.config.node, self.format.writing, &self.listable());
+        let bytes = encode_manifest(self.config.node, &self.listable());
         let listed = self.listable().iter().map(|segment| segment.number).collect();
         Task::Manifest(listed, bytes.into(), FileStep::Create)
     }
@@ -532,7 +531,7 @@ impl Wal {
     fn on_space(&mut self, now: Now, free: u64, total: u64) {
         // Reserve one segment for deletes, one for compaction output, and space for MANIFEST.
         // Without a new MANIFEST no old segment can be removed, and the disk would stay full.
-        let manifest = encode_manifest(self.config.node, self.format.wanted, &self.listable());
+        let manifest = encode_manifest(self.config.node, &self.listable());
         let manifest = to_u64(manifest.len());
         let reserve = reserve_bytes(self.config.segment_bytes, total, manifest);
         self.maintenance.space_due = now.mono.plus_ms(SPACE_MS);

@@ -168,11 +168,6 @@ impl Wal {
         }
     }
 
-    #[doc(hidden)]
-    pub fn hand(&mut self, shard: ShardId, batch: WalBatch) {
-        self.submit(shard, batch);
-    }
-
     /// Accepts a control plane record; `seq` must increase. Call it only after `Event::Recovered`.
     pub fn submit_control(&mut self, seq: Seq, record: ControlRecord) {
         let writer = self.control_writer();
@@ -180,12 +175,7 @@ impl Wal {
         let tally = Tally::one(encode_control(&mut bytes, record.slot, &record.body), 0);
         self.writers.handed[writer] = seq;
         self.control.pending.push((seq, record.slot, record.body));
-        self.queue_control(record.slot, Put { seq, group: None, bytes, tally });
-    }
-
-    #[doc(hidden)]
-    pub fn hand_control(&mut self, seq: Seq, record: ControlRecord) {
-        self.submit_control(seq, record);
+        self.queue_control(Put { seq, group: None, bytes, tally });
     }
 
     /// Submits every operation that can begin now.
@@ -263,11 +253,6 @@ impl Wal {
     /// Whether the WAL is idle and every put handed over is fsynced.
     pub fn is_synced(&self) -> bool {
         self.is_idle() && (self.append.is_synced() || matches!(self.phase, Phase::Failed))
-    }
-
-    #[doc(hidden)]
-    pub fn is_at_rest(&self) -> bool {
-        self.is_synced()
     }
 
     /// How urgently the next segment is needed: the active segment's fill level, in percent. It is
@@ -437,12 +422,9 @@ impl Wal {
             self.events.push(Event::Note { shard: ShardId(shard), note: note.clone() });
         }
     }
-}
 
-#[easy_ext::ext(WalExt)]
-pub impl Wal {
     /// The memory of the filters and bitmaps of all segments, in bytes.
-    fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         let filters: usize = self.segments.filters.values().map(bloom::Filter::bytes).sum();
         filters + self.segments.live.bytes()
     }

@@ -1,14 +1,12 @@
-//! The reads that follow an EXPLAIN. Its released reply has no room for the type and length of a
+//! The reads that follow an EXPLAIN. Its reply has no room for the type and length of a
 //! collection, or for an intent on the key.
 
 use super::Many;
 use crate::api::collection::{self, Kind};
 use crate::api::convergent::entries::is_merged;
-use crate::api::{
-    Capability, Consistency, Explained, Fate, InternalReply, Op, Read, Reply, Request,
-};
-use crate::causality::{ActorExt, Object};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::{Consistency, Explained, Fate, InternalReply, Op, Read, Reply, Request};
+use crate::causality::Object;
+use crate::cluster::Layout;
 use crate::hash::Key;
 use crate::limits::READ_TIMEOUT_MS;
 use crate::shard::Ledger;
@@ -39,8 +37,7 @@ pub(in crate::wire) struct Contents {
 impl FollowUp {
     pub(super) fn of(layout: &Layout, key: &Key) -> Self {
         let is_convergent = layout.is_convergent(key.bucket);
-        let may_be_locked = layout.supports(Capability::SpanningTransactions) && !is_convergent;
-        Self { is_convergent, partitions: if may_be_locked { layout.partitions } else { 0 } }
+        Self { is_convergent, partitions: if is_convergent { 0 } else { layout.partitions } }
     }
 
     /// Reads the key if it may be a collection, and the ledger of its partition. A reply that needs

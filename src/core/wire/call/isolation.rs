@@ -2,8 +2,8 @@
 //! `shard/view/plan/calls.rs` decides where that is.
 
 use super::{Call, FollowUp, Many, One, Work};
-use crate::api::{Capability, Command, Consistency, Op, Request};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::{Command, Consistency, Op, Request};
+use crate::cluster::Layout;
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::shard::{Isolation, plan_isolation, resolve_read};
 
@@ -30,7 +30,6 @@ impl Call {
     pub(in crate::wire) fn is_ordered(&self, layout: &Layout) -> bool {
         let bucket = self.requests().first().and_then(|request| request.op.bucket());
         bucket.is_some_and(|it| layout.is_linearizable(it))
-            && layout.supports(Capability::OrderedPipelines)
             && !self.waives_order
             && !self.is_exclusive()
     }

@@ -23,8 +23,8 @@ use super::stats::CommandId;
 use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::access::scope::AccessScope;
 use crate::api::{
-    Access, AccessExt, Attempt, Command, Consistency, Fault, Op, Page, Read, Reply, Request,
-    RequestId, Scan, Transaction, Variation,
+    Access, Attempt, Command, Consistency, Fault, Op, Page, Read, Reply, Request, RequestId, Scan,
+    Transaction, Variation,
 };
 use crate::causality::Entry;
 use crate::hash::{self, BucketId, Key, Token};
@@ -634,7 +634,7 @@ impl Replies {
     /// How many of the keys that were read exist, and how many do not.
     pub(super) fn hits_and_misses(&self) -> (u64, u64) {
         self.as_slice().iter().fold((0, 0), |(hits, misses), reply| {
-            let Reply::Read(read) = reply else { return (hits, misses) };
+            let Some(read) = reply.read() else { return (hits, misses) };
             if read.siblings.is_empty() { (hits, misses + 1) } else { (hits + 1, misses) }
         })
     }
@@ -713,6 +713,7 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
                 read.hide_expired(unix_ms);
             }
         }
+        Reply::Part { read, .. } => read.hide_expired(unix_ms),
         Reply::Conflicts(conflicts) => {
             for (_, siblings) in &mut conflicts.items {
                 siblings.retain(is_live);
@@ -732,6 +733,9 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
         | Reply::Explained(_)
         | Reply::Verified(_)
         | Reply::Defined { .. }
+        | Reply::Occupied(_)
+        | Reply::Snapshot(_)
+        | Reply::Answers(_)
         | Reply::Outcome(_)
         | Reply::Fault(_) => {}
     }
@@ -864,6 +868,10 @@ impl Walk {
             | Reply::Searched(_)
             | Reply::Verified(_)
             | Reply::Defined { .. }
+            | Reply::Occupied(_)
+            | Reply::Snapshot(_)
+            | Reply::Answers(_)
+            | Reply::Part { .. }
             | Reply::Outcome(_)
             | Reply::Conflicts(_) => panic!("a scan is answered by a page or a fault"),
         }
@@ -912,7 +920,7 @@ pub fn detach(reply: &mut Reply) {
             *value = Bytes::copy_from_slice(value);
         }
     }
-    if let Reply::Read(read) = reply {
+    if let Some(read) = reply.read_mut() {
         read.siblings.iter_mut().for_each(|entry| copy(&mut entry.payload));
     } else if let Reply::Evaluated { result, .. } = reply {
         result.value.for_each_bulk(copy);
@@ -928,6 +936,8 @@ pub fn reply_bytes(reply: &Reply) -> usize {
             searched.hits().iter().map(|hit| hit.key.bytes.len() + hit.value.len()).sum()
         }
         Reply::Read(read) => read_bytes(read),
+        Reply::Part { read, next } => read_bytes(read) + next.len(),
+        Reply::Answers(answers) => answers.iter().map(crate::api::transaction::Answer::bytes).sum(),
         Reply::Page(page) => items_bytes(&page.items),
         Reply::Degraded(reply) => reply_bytes(reply),
         Reply::Changes(batch) => items_bytes(&batch.items) + batch.cursor.len(),
@@ -946,6 +956,8 @@ pub fn reply_bytes(reply: &Reply) -> usize {
         | Reply::Explained(_)
         | Reply::Verified(_)
         | Reply::Defined { .. }
+        | Reply::Occupied(_)
+        | Reply::Snapshot(_)
         | Reply::Outcome(_)
         | Reply::Fault(_) => 0,
     }

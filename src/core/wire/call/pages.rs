@@ -247,7 +247,9 @@ impl PageReads {
         // The next poll of the change feed finds a replica that can answer.
         let may_pass = matches!(
             reply,
-            Reply::Fault(Fault::Unavailable { .. } | Fault::Stale { .. } | Fault::TimedOut)
+            Reply::Fault(
+                Fault::Unavailable { .. } | Fault::KeyInUse | Fault::Stale { .. } | Fault::TimedOut
+            )
         ) && reads(&self.replies).nth(position).flatten().is_some_and(has_chunks);
         let first = match self.replies.as_mut_slice() {
             [only] => Some(only),

@@ -3,11 +3,11 @@
 use super::{Answer, Call, One, Work};
 use crate::api::transaction::{Impact, Statement};
 use crate::api::{
-    Capability, Command, Consistency, Expiry, OnlyIf, Op, PlacedBucket, Reply, Request,
-    Transaction, WriteContext, Written,
+    Command, Consistency, Expiry, OnlyIf, Op, PlacedBucket, Reply, Request, Transaction,
+    WriteContext, Written,
 };
 use crate::causality::{Dot, encode_context};
-use crate::cluster::{Layout, LayoutExt, View};
+use crate::cluster::{Layout, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RUN_COMMANDS_MAX;
 use crate::redis::Arguments;
@@ -80,10 +80,7 @@ impl Call {
             && request.request_id.is_none()
             && request.session.is_none()
             && request.r.or(request.w).is_none();
-        let layout = view
-            .layout
-            .as_deref()
-            .filter(|it| is_ordinary && it.supports(Capability::SharedCalls))?;
+        let layout = view.layout.as_deref().filter(|_| is_ordinary)?;
         let (key, mut role) = match &self.answer {
             _ if is_ordered => (self.shared_keys().next()?, self.ordered_role(request)?),
             Answer::Resp(answer) if answer.is_standard() => self.role(&request.op, layout)?,

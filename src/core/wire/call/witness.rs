@@ -58,6 +58,7 @@ fn record_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, 
     let partition = place.partition(ring.partitions);
     match reply {
         Reply::Read(read) => session.settle(ring, partition, sent, &read.unsettled),
+        Reply::Part { read, .. } => session.settle(ring, partition, sent, &read.unsettled),
         Reply::Written(written) | Reply::Evaluated { written: Some(written), .. } => {
             session.record_write(ring, partition, written.dot);
         }
@@ -75,6 +76,9 @@ fn record_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, 
         | Reply::Searched(_)
         | Reply::Verified(_)
         | Reply::Defined { .. }
+        | Reply::Occupied(_)
+        | Reply::Snapshot(_)
+        | Reply::Answers(_)
         | Reply::Fault(_) => {}
     }
 }

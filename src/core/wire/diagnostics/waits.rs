@@ -10,7 +10,7 @@ use crate::hash::BucketId;
 use crate::ordering::OrderBy;
 use crate::redis::Value;
 use crate::time::Mono;
-use crate::wire::{Call, Facts, GaugesExt};
+use crate::wire::{Call, Facts};
 
 /// The stages of one call. A time that was not stamped is zero.
 #[derive(Clone, Copy, Debug, Default)]

@@ -7,7 +7,7 @@
 use super::Discovery;
 use crate::api::{Consistency, Mode, Session};
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutExt, LayoutSitesExt, View};
+use crate::cluster::{Layout, View};
 use crate::hash::{BucketId, Token};
 use crate::redis::sentinel::host_and_port;
 use crate::wire::Facts;
@@ -55,11 +55,8 @@ pub(in crate::wire) fn should_move(session: &Session, layout: &Layout) -> bool {
     session.level.is_none()
         && session.witnessed.is_none()
         && !layout.is_convergent(session.bucket)
-        && !matches!(
-            policy.consistency(),
-            Consistency::One | Consistency::Local | Consistency::Available
-        )
-        && policy.numbers() == [None, None]
+        && !matches!(policy.level, Consistency::One | Consistency::Local | Consistency::Available)
+        && [policy.r, policy.w] == [None, None]
 }
 
 /// The name by which clients ask for the master.

@@ -33,7 +33,7 @@ pub struct Discovery {
     pub peers: BTreeMap<NodeId, Advertisement>,
 }
 
-/// What a node tells the other members, from feature level 5 on.
+/// What a node tells the other members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advertisement {
     pub sentinel_port: Option<u16>,

@@ -17,8 +17,8 @@ use crate::limits::MEMORY_WARNING_PERCENT;
 use crate::ordering::CollectMap;
 use crate::wire::status::health::ailments;
 use crate::wire::status::outages::{fragile_sites, outages};
-use crate::wire::status::{credentials, replication};
-use crate::wire::{Condition, Facts, GaugesExt, Readiness, SiteReport};
+use crate::wire::status::{credentials, protocols, replication};
+use crate::wire::{Condition, Facts, Readiness, SiteReport};
 
 /// INFO: this node in one flat object.
 pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
@@ -58,7 +58,6 @@ pub(super) fn put_brief_info(out: &mut BytesMut, facts: &Facts<'_>) {
         "node_id": facts.view.name,
         "version": env!("CARGO_PKG_VERSION"),
         "value_bytes_max": facts.config.value_bytes_max,
-        "feature_level": facts.view.layout.as_ref().map(|layout| layout.feature_level),
     });
     put(out, &reply);
 }
@@ -124,6 +123,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     let view = facts.view;
     let (phase, detail) = match &view.phase {
         Phase::Unborn(detail) => ("unborn", Some(detail.as_str())),
+        Phase::Upgrading(detail) => ("upgrading", Some(detail.as_str())),
         Phase::Member => ("member", None),
         Phase::Refused(detail) => ("refused", Some(detail.as_str())),
     };
@@ -146,6 +146,8 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     if owned == Some(0) {
         notes.insert(0, control::owns_nothing(&view.name, ring));
     }
+    let mismatches = protocols::notes(view, facts.gauges);
+    notes.splice(0..0, mismatches.iter().cloned());
     let readiness = Readiness::of(view, facts.gauges, ring);
     let mut status = json!({
         "ok": true,
@@ -178,6 +180,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         },
         "members": members(facts, &clocks),
         "notes": notes,
+        "protocol_mismatch": mismatches.first(),
     });
     if let Some(ring) = ring {
         control::add_ring(&mut status, ring);
@@ -223,9 +226,9 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&
         json!({
             "name": name,
             "linearizable": is_linearizable,
-            "level": policy.consistency().name(),
-            "r": policy.numbers()[0],
-            "w": policy.numbers()[1],
+            "level": policy.level.name(),
+            "r": policy.r,
+            "w": policy.w,
             "view": policy.view.name(),
             "value_bytes_max": policy.value_bytes_max,
             "rules": rules.collect::<Vec<_>>(),
@@ -282,6 +285,7 @@ fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
         "conditions": conditions(&view.me),
         "tokens_differ": false,
         "secrets_differ": false,
+        "other_protocol": null,
         "since_ms": facts.started_unix_ms,
         "clock_offset_ms": 0,
         "partitions": owned(view.me),
@@ -299,6 +303,7 @@ fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
             "conditions": conditions(id),
             "tokens_differ": tokens_differ,
             "secrets_differ": secrets_differ,
+            "other_protocol": protocols::of_member(view, facts.gauges, *id),
             "since_ms": member.since_unix_ms,
             "clock_offset_ms": clocks.offsets.get(id),
             "partitions": owned(*id),

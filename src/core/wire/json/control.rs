@@ -18,7 +18,6 @@
 //!
 //! A member's `STATUS` reply describes the ring with these fields:
 //!
-//! * `feature_level`: 1 to 6.
 //! * `torn_partitions`: those that survived the loss of a majority, as "0-3, 7", or null.
 //! * `replicas`: the replication factor; with sites, the sum of theirs.
 //! * `sites`: for each its `name`, its factor `replicas`, the numbers of `members`, of `reachable`
@@ -42,15 +41,14 @@ use serde_json::{Value, json};
 
 use super::cluster::{put, put_status};
 use super::fields::bad;
-use crate::api::{Capability, Fault};
+use crate::api::Fault;
 use crate::cluster::Refusal;
 use crate::cluster::ring::{CODE_NO_CLUSTER, CODE_UNDECIDED, Command, Plan, Status};
 use crate::limits::CHANGE_TIMEOUT_MS;
 use crate::wire::Facts;
 
-/// Commands that change the ring or the feature level. They need the admin role.
-pub(super) const COMMANDS: [&str; 7] = [
-    "CLUSTER_UPGRADE",
+/// Commands that change the ring. They need the admin role.
+pub(super) const COMMANDS: [&str; 6] = [
     "CLUSTER_ADD",
     "CLUSTER_REMOVE",
     "CLUSTER_SET_REPLICAS",
@@ -94,7 +92,6 @@ pub struct ControlCall {
 struct Arguments {
     node: Option<String>,
     nodes: Option<Vec<String>>,
-    without: Option<Vec<String>>,
     replicas: Option<u8>,
     site: Option<String>,
     force: Option<bool>,
@@ -110,15 +107,12 @@ impl ControlCall {
     pub(super) fn parse(name: &str, line: &Bytes, timeout_ms: Option<u32>) -> Result<Self, Fault> {
         let arguments: Arguments = serde_json::from_slice(line).map_err(|error| {
             bad(format!(
-                "node and site are names, nodes and without are lists of names, replicas is a \
-                 number, and force and dry_run are true or false: {error}"
+                "node and site are names, nodes is a list of names, replicas is a number, and \
+                 force and dry_run are true or false: {error}"
             ))
         })?;
         let missing = |field: &str| bad(format!("Missing {field}"));
         let command = match name {
-            "CLUSTER_UPGRADE" => {
-                Command::Upgrade { without: arguments.without.unwrap_or_default() }
-            }
             "CLUSTER_ADD" => Command::Add(arguments.node.ok_or_else(|| missing("node"))?),
             "CLUSTER_REMOVE" => Command::Remove(arguments.node.ok_or_else(|| missing("node"))?),
             "CLUSTER_SET_REPLICAS" => {
@@ -234,7 +228,6 @@ pub(super) fn add_ring(status: &mut Value, ring: &Status) {
         })
     });
     let more = json!({
-        "feature_level": ring.feature_level,
         "copies": ring.copies,
         "zones": ring.zones,
         "owners": ring.owners,
@@ -276,17 +269,12 @@ fn extend(object: &mut Value, more: Value) {
 pub(super) fn owns_nothing(name: &str, ring: Option<&Status>) -> String {
     let me = ring.and_then(|ring| ring.members.iter().find(|member| member.name == name));
     let site = ring.zip(me).and_then(|(ring, me)| ring.sites.iter().find(|it| it.name == me.site));
-    let next = match (ring, me) {
-        _ if site.is_some_and(|site| site.advice.is_some()) => {
-            String::from(", at any level but local, until its site has a replication factor")
-        }
-        (Some(ring), _) if !Capability::RingChanges.exists_at(ring.feature_level) => format!(
-            "; to give it a share, run `peerage cluster upgrade` and `peerage cluster add {name}`"
-        ),
-        (_, Some(me)) if me.state == "standby" => {
-            format!("; to give it a share, run `peerage cluster add {name}`")
-        }
-        _ => String::new(),
+    let next = if site.is_some_and(|site| site.advice.is_some()) {
+        String::from(", at any level but local, until its site has a replication factor")
+    } else if me.is_some_and(|me| me.state == "standby") {
+        format!("; to give it a share, run `peerage cluster add {name}`")
+    } else {
+        String::new()
     };
     format!("this member owns no partitions: it answers for every key through the owners{next}")
 }

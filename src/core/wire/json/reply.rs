@@ -69,6 +69,8 @@ pub(super) enum Body {
     },
     Siblings {
         key: Key,
+        /// The level of the request, unless it has that of its bucket.
+        level: Option<Consistency>,
     },
     Delete {
         previous: bool,
@@ -125,7 +127,7 @@ pub(super) enum Body {
     Buckets(Option<Arc<AccessScope>>),
     Defined,
     Searched {
-        /// Whether the reply confirms options that older nodes ignore.
+        /// Whether the reply confirms the options of a refined search.
         is_refined: bool,
     },
 }
@@ -143,7 +145,8 @@ impl Answer {
 
     /// The values that it shows.
     pub(in crate::wire) fn shown(&self) -> Option<Shown<'_>> {
-        let (keys, has_losers) = if let Body::Get { key } | Body::Siblings { key } = &self.body {
+        let (keys, has_losers) = if let Body::Get { key } | Body::Siblings { key, .. } = &self.body
+        {
             (std::slice::from_ref(key), matches!(self.body, Body::Siblings { .. }))
         } else if let Body::Values { keys } = &self.body {
             (&keys[..], false)
@@ -279,10 +282,12 @@ impl Writer<'_> {
         match (body, reply) {
             (_, Reply::Fault(fault)) => self.fault(&fault),
             (Body::Get { .. }, Reply::Read(it)) => self.value(&it),
-            (Body::Siblings { key }, Reply::Read(read)) => self.siblings(&key, &read, facts),
-            (Body::Part, Reply::Read(read)) => self.part(&read),
-            (Body::Snapshot, Reply::Count(id)) => self.snapshot(id),
-            (Body::Snapshot, Reply::Evaluated { result, .. }) => self.snapshots(&result),
+            (Body::Siblings { key, level }, Reply::Read(it)) => {
+                self.siblings(&key, level, &it, facts);
+            }
+            (Body::Part, Reply::Part { read, next }) => self.part(&read, &next),
+            (Body::Snapshot, Reply::Snapshot(id)) => self.snapshot(id),
+            (Body::Snapshot, Reply::Answers(answers)) => self.snapshots(&answers),
             (Body::Library, Reply::Evaluated { result, .. }) => self.library(&result.value),
             (Body::Ledger, Reply::Read(read)) => self.ledger(&read),
             (Body::FormerValues, Reply::Page(page)) => self.former_values(&page),
@@ -306,9 +311,8 @@ impl Writer<'_> {
                 self.close();
             }
             (Body::Delete { previous }, Reply::Written(written)) => {
-                let deleted = if written.existed { "true" } else { "false" };
                 self.raw(r#"{"ok":true,"deleted":"#);
-                self.raw(deleted);
+                self.raw(if written.existed { "true" } else { "false" });
                 facts.next_write_seq();
                 self.previous(previous, written.previous.as_ref());
                 self.written(&written);
@@ -330,8 +334,8 @@ impl Writer<'_> {
                 self.close();
             }
             (Body::Count, Reply::Count(count)) => self.only("count", count),
-            (Body::Count | Body::Verified { .. }, Reply::Evaluated { result, .. }) => {
-                self.occupied(&result.sums());
+            (Body::Count | Body::Verified { .. }, Reply::Occupied(partitions)) => {
+                self.occupied(&partitions);
             }
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
             (Body::Changes, Reply::Changes(batch)) => self.changes(&batch),
@@ -347,11 +351,11 @@ impl Writer<'_> {
         }
     }
 
-    fn occupied(&mut self, partitions: &[i64]) {
+    fn occupied(&mut self, partitions: &[u32]) {
         self.raw(r#"{"ok":true,"occupied":["#);
         for (index, partition) in partitions.iter().enumerate() {
             self.comma(index);
-            put_decimal(self.out, partition.unsigned_abs());
+            put_decimal(self.out, u64::from(*partition));
         }
         self.raw("]");
         self.close();
@@ -410,7 +414,7 @@ impl Writer<'_> {
         self.raw("}");
     }
 
-    fn siblings(&mut self, key: &Key, read: &Read, facts: &Facts<'_>) {
+    fn siblings(&mut self, key: &Key, level: Option<Consistency>, read: &Read, facts: &Facts<'_>) {
         self.base64 |= !read.siblings.iter().all(|entry| is_text(&collection::shown(entry)));
         self.raw(r#"{"ok":true,"values":["#);
         for (index, entry) in read.siblings.iter().enumerate() {
@@ -442,11 +446,17 @@ impl Writer<'_> {
             self.raw(r#","merged":"#);
             self.bytes(&merged);
         }
-        // There a context does not protect a concurrent write, so the client needs `if_match`.
-        if facts.view.layout.as_ref().is_some_and(|layout| {
-            layout.mode() == Mode::PrimarySecondary || layout.is_linearizable(key.bucket)
-        }) {
-            self.raw(r#","linearizable":true"#);
+        if let Some(layout) = &facts.view.layout {
+            let level = level.unwrap_or(layout.buckets.policy_in_effect(key.bucket).level);
+            // The user has chosen siblings, or to go on without the majority that `if_match` needs.
+            let is_chosen = layout.keeps_losers(key)
+                || layout.is_convergent(key.bucket)
+                || matches!(level, Consistency::One | Consistency::Local | Consistency::Available);
+            // Where the log orders every write, a context does not protect a concurrent one.
+            if is_chosen && layout.mode() == Mode::Masterless && !layout.is_linearizable(key.bucket)
+            {
+                self.raw(r#","prefer_context":true"#);
+            }
         }
         self.context(&read.context);
         self.vector_clock("vclock", &read.vector_clock);
@@ -476,6 +486,10 @@ impl Writer<'_> {
                 | Reply::Searched(_)
                 | Reply::Verified(_)
                 | Reply::Defined { .. }
+                | Reply::Occupied(_)
+                | Reply::Snapshot(_)
+                | Reply::Answers(_)
+                | Reply::Part { .. }
                 | Reply::Conflicts(_)
                 | Reply::Outcome(_)) => unreachable!("{key:?} was read, not {reply:?}"),
             }

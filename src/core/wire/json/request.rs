@@ -22,8 +22,8 @@ use crate::api::redis_settings::RedisSettings;
 use crate::api::search::fields::Refinement;
 use crate::api::search::{Definition, SEARCH_COMMANDS, Search};
 use crate::api::{
-    AccessExt, Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, Item, Merge,
-    OnlyIf, Op, Request, Role, Scan, Session, SessionExt, VERIFIED_MAX, Variation, WriteContext,
+    Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, Item, Merge, OnlyIf, Op,
+    Request, Role, Scan, Session, VERIFIED_MAX, Variation, WriteContext,
 };
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key};
@@ -323,7 +323,8 @@ impl<'a> Parser<'a> {
         let key = self.required_key()?;
         let siblings = self.fields.flag(Field::Siblings)?;
         let request = self.request(Op::Get { key: key.clone() })?;
-        let body = if siblings { Body::Siblings { key } } else { Body::Get { key } };
+        let level = (!request.by_policy).then_some(request.level);
+        let body = if siblings { Body::Siblings { key, level } } else { Body::Get { key } };
         Ok(Call::one(request, self.answer(body)?))
     }
 
@@ -536,22 +537,21 @@ impl<'a> Parser<'a> {
                 bad(format!("unknown view {word:?}; the views are winner and siblings"))
             })?),
         };
-        let (level, numbers) = (self.fields.level()?, self.fields.numbers()?);
+        let level = self.fields.level()?;
+        let [r, w] = self.fields.numbers()?;
         let allow_mult = self.fields.switch(Field::AllowMult)?;
         let view = view.or((allow_mult == Some(true)).then_some(Concurrent::Siblings));
-        let mut bucket = BucketChange {
+        let bucket = BucketChange {
             name,
             creates,
+            level,
+            r,
+            w,
             view,
             value_bytes_max: self.fields.count(Field::ValueBytesMax)?,
             rule: self.rule()?,
             linearizable: self.fields.switch(Field::Linearizable)?,
-            ..BucketChange::default()
         };
-        if let Some(level) = level {
-            bucket.set_consistency(level);
-        }
-        bucket.set_numbers(numbers);
         self.change_layout(Definition {
             index: search::index_change(self.fields)?,
             fields: search::field_change(self.fields)?,
@@ -636,10 +636,8 @@ impl<'a> Parser<'a> {
     }
 
     fn consistency(&mut self) -> Result<Call, Fault> {
-        if let Some(level) = self.fields.level()? {
-            self.session.set_consistency(level);
-        }
-        Ok(self.immediate(Body::Consistency(self.session.consistency(), self.bucket)))
+        self.session.level = self.fields.level()?.or(self.session.level);
+        Ok(self.immediate(Body::Consistency(self.session.level, self.bucket)))
     }
 
     /// The requested page size in keys, capped at the maximum.
@@ -668,7 +666,7 @@ impl<'a> Parser<'a> {
     /// Builds the request for `op`, with options from the line or else from the connection.
     fn request(&self, op: Op) -> Result<Request, Fault> {
         let mut request = Request::new(op);
-        match self.fields.level()?.or(self.session.consistency()) {
+        match self.fields.level()?.or(self.session.level) {
             Some(level) => request.set_consistency(level),
             None => request.by_policy = true,
         }
@@ -698,7 +696,7 @@ impl<'a> Parser<'a> {
         let wants_heads = matches!(body, Body::Changes | Body::FormerValues)
             && self.fields.raw(Field::Summarize) == Some(r#""head""#);
         let mut answer = Answer::new(body, self.base64, debug).in_session(self.witnessed.clone());
-        // An older client may have a field of this name, with any value.
+        // A client of the Python KV Database may have a field of this name, with any value.
         if wants_heads {
             answer.whole_bytes_max = 0;
         } else if is_feed

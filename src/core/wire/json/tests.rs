@@ -319,7 +319,7 @@ fn a_change_of_a_bucket_says_what_is_to_be_different() {
     let expected = BucketChange {
         linearizable: None,
         name: "b".into(),
-        level: Some(Consistency::All.level()),
+        level: Some(Consistency::All),
         r: Some(0),
         view: Some(Concurrent::Siblings),
         ..BucketChange::default()

@@ -1,4 +1,4 @@
-//! The frame in which a node sends a member its [`Advertisement`]. From feature level 5 on.
+//! The frame in which a node sends a member its [`Advertisement`].
 //!
 //! It concerns only the two shells, so it is no [`Frame`](super::Frame).
 

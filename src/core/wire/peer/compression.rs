@@ -1,4 +1,4 @@
-//! The frame that holds other frames, compressed. Links between sites use it, from protocol 3 on.
+//! The frame that holds other frames, compressed. Links between sites use it.
 //!
 //! Its payload is the length of the frames (4 bytes) and one LZ4 block. It holds only whole frames
 //! and never another compressed one. It concerns only the two shells, so it is no

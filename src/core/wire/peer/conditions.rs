@@ -1,7 +1,6 @@
-//! The frame in which a node tells a member its [`Conditions`]. From feature level 3 on.
+//! The frame in which a node tells a member its [`Conditions`].
 //!
-//! Its payload is one byte, or from peer protocol 6 on two if the conditions need them. It concerns
-//! only the two shells, so it is no [`Frame`](super::Frame).
+//! Its payload is two bytes. It concerns only the two shells, so it is no [`Frame`](super::Frame).
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -13,11 +12,7 @@ use crate::wire::Conditions;
 pub fn encode_conditions(conditions: Conditions) -> Bytes {
     let mut out = BytesMut::zeroed(PREFIX_BYTES);
     put_header(plain_header(kind::CONDITIONS), &mut out);
-    let [low, high] = conditions.0.to_le_bytes();
-    out.put_u8(low);
-    if high != 0 {
-        out.put_u8(high);
-    }
+    out.put_u16_le(conditions.0);
     seal(0, &mut out).expect("two bytes fit into a frame");
     out.freeze()
 }
@@ -29,7 +24,6 @@ pub fn take_conditions(buffer: &mut BytesMut) -> Result<Option<Conditions>, Fram
     }
     match take_body(buffer, HEADER_BYTES + 2)?.as_ref().map(|(_, payload)| &payload[..]) {
         None => Ok(None),
-        Some(&[bits]) => Ok(Some(Conditions(bits.into()))),
         Some(&[low, high]) => Ok(Some(Conditions(u16::from_le_bytes([low, high])))),
         Some(_) => Err(FrameError::Malformed { kind: kind::CONDITIONS }),
     }

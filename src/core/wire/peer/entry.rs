@@ -2,7 +2,7 @@
 //! a secret.
 //!
 //! Until the peer is authenticated, no other frame is parsed and nothing longer than a refusal is
-//! buffered. Like the handshake, these frames have the same layout in every version.
+//! buffered. Like the handshake, these frames have the same layout in every protocol.
 //!
 //! | bytes | challenge |
 //! | --- | --- |
@@ -22,27 +22,27 @@ use super::{
     take_body,
 };
 use crate::causality::NodeId;
-use crate::cluster::{Claim, ClusterId, Nonce, Proof, Refusal, Said};
+use crate::cluster::{AuthMessage, Claim, ClusterId, Nonce, Proof, Refusal};
 
 /// A frame of the authentication phase, before the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
     /// A challenge or a proof.
-    Said(Said),
+    Said(AuthMessage),
     /// The peer refused the connection.
     Refused(Refusal),
 }
 
 /// Appends a frame.
-pub fn encode_entry(said: &Said, out: &mut BytesMut) {
+pub fn encode_entry(said: &AuthMessage, out: &mut BytesMut) {
     let start = out.len();
     out.put_bytes(0, PREFIX_BYTES);
     match said {
-        Said::Challenge(nonce) => {
+        AuthMessage::Challenge(nonce) => {
             put_header(Header { kind: kind::CHALLENGE, ..Header::default() }, out);
             out.put_slice(&nonce.0);
         }
-        Said::Proof(Proof { claim, tag }) => {
+        AuthMessage::Proof(Proof { claim, tag }) => {
             put_header(Header { kind: kind::PROOF, ..Header::default() }, out);
             out.put_slice(&claim.node.0);
             out.put_u8(u8::from(claim.cluster.is_some()));
@@ -69,10 +69,10 @@ pub fn decode_entry(buffer: &mut BytesMut) -> Result<Option<Entry>, FrameError> 
     entry.map(Some).ok_or(FrameError::Malformed { kind: header.kind })
 }
 
-fn parse(kind: u8, payload: Bytes) -> Option<Said> {
+fn parse(kind: u8, payload: Bytes) -> Option<AuthMessage> {
     let mut reader = Reader::new(payload);
     let said = if kind == kind::CHALLENGE {
-        Said::Challenge(Nonce(reader.fixed()?))
+        AuthMessage::Challenge(Nonce(reader.fixed()?))
     } else {
         let node = NodeId(reader.fixed()?);
         let (is_born, cluster) = (reader.flag()?, ClusterId(reader.fixed()?));
@@ -80,7 +80,7 @@ fn parse(kind: u8, payload: Bytes) -> Option<Said> {
             return None;
         }
         let claim = Claim { node, cluster: is_born.then_some(cluster) };
-        Said::Proof(Proof { claim, tag: reader.fixed()? })
+        AuthMessage::Proof(Proof { claim, tag: reader.fixed()? })
     };
     (reader.left() == 0).then_some(said)
 }
@@ -90,19 +90,19 @@ mod tests {
     use super::*;
     use crate::wire::peer::{Frame, HEADER_BYTES, decode, decode_greeting, encode};
 
-    fn proof(cluster: Option<ClusterId>) -> Said {
+    fn proof(cluster: Option<ClusterId>) -> AuthMessage {
         let claim = Claim { node: NodeId([3; 16]), cluster };
-        Said::Proof(Proof { claim, tag: [5; 32] })
+        AuthMessage::Proof(Proof { claim, tag: [5; 32] })
     }
 
-    fn encoded(said: Said) -> BytesMut {
+    fn encoded(said: AuthMessage) -> BytesMut {
         let mut out = BytesMut::new();
         encode_entry(&said, &mut out);
         out
     }
 
-    fn all() -> [Said; 3] {
-        [Said::Challenge(Nonce([1; 32])), proof(None), proof(Some(ClusterId([4; 16])))]
+    fn all() -> [AuthMessage; 3] {
+        [AuthMessage::Challenge(Nonce([1; 32])), proof(None), proof(Some(ClusterId([4; 16])))]
     }
 
     #[test]
@@ -118,9 +118,8 @@ mod tests {
     }
 
     #[test]
-    fn their_bytes_are_the_same_in_every_version() {
-        let hex =
-            |said| encoded(said).iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}"));
+    fn their_bytes_are_the_same_in_every_protocol() {
+        let hex = |said| hex::encode(encoded(said));
         let header = "00".repeat(19);
         let challenge = format!("3400000005784fee04{header}{}", "01".repeat(32));
         assert_eq!(hex(all()[0]), challenge);

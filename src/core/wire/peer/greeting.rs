@@ -1,30 +1,32 @@
 //! The handshake frames: the greeting that each side sends first, or a refusal instead.
 //!
-//! Their first bytes mean the same in every version. A greeting starts with the oldest and newest
-//! protocol version of its sender (one byte each). A refusal has the length of its code (one byte),
-//! the code, and then its text.
+//! Only nodes with the same protocol number form a link. So that any two releases can tell each
+//! other about a mismatch, these parts never change:
+//!
+//! * A greeting starts with two bytes, of which the second is the sender's protocol. The first is
+//!   written as a copy of it, and is not read.
+//! * A refusal has the length of its code (one byte), the code, and then its text.
+//! * In a refusal with the code `no_common_version`, the last word before the first comma is the
+//!   sender's protocol.
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::{FrameError, put_postcard, take_postcard};
+use crate::cluster::message::CODE_OTHER_PROTOCOL;
 use crate::cluster::{Hello, Refusal};
 
-/// The oldest version of the peer protocol that this node speaks.
-pub const PROTOCOL_MIN: u8 = 1;
-/// The newest version of the peer protocol that this node speaks.
-pub const PROTOCOL_MAX: u8 = 6;
+/// The peer protocol of this release. Raise it with every change to a frame or a message.
+pub const PROTOCOL: u8 = 7;
 
 /// Longest text of a refusal, in bytes.
 pub(super) const REFUSAL_BYTES_MAX: usize = 4 * 1024;
 
-/// The handshake message: the sender's identity, its protocol versions and the link's purpose.
+/// The handshake message: the sender's identity, its protocol and the link's purpose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// The oldest version that the sender speaks.
-    pub protocol_min: u8,
-    /// The newest version that the sender speaks.
-    pub protocol_max: u8,
+    /// Always [`PROTOCOL`] in a greeting that was decoded.
+    pub protocol: u8,
     /// The kind of link.
     pub link: Link,
     /// The sender.
@@ -41,38 +43,36 @@ pub enum Link {
 }
 
 impl Greeting {
-    /// A handshake message with this build's protocol versions.
+    /// A handshake message in this release's protocol.
     pub fn new(link: Link, hello: Hello) -> Self {
-        Self { protocol_min: PROTOCOL_MIN, protocol_max: PROTOCOL_MAX, link, hello }
+        Self { protocol: PROTOCOL, link, hello }
     }
 }
 
-/// The version that two nodes use: the highest that both speak.
-///
-/// # Errors
-/// [`FrameError::NoCommonVersion`], whose text names both ranges.
-pub fn agree(min: u8, max: u8) -> Result<u8, FrameError> {
-    let newest = max.min(PROTOCOL_MAX);
-    if min > max || newest < min || newest < PROTOCOL_MIN {
-        return Err(FrameError::NoCommonVersion { min, max });
-    }
-    Ok(newest)
+/// The protocol of a refusal's sender, if it has refused this node for speaking another one.
+pub fn protocol_of_refusal(refusal: &Refusal) -> Option<u8> {
+    let (clause, _) = refusal.text.split_once(',')?;
+    let protocol = clause.rsplit(' ').next()?.parse().ok()?;
+    (refusal.code == CODE_OTHER_PROTOCOL && protocol != PROTOCOL).then_some(protocol)
 }
 
 pub(super) fn put(greeting: &Greeting, out: &mut BytesMut) {
-    out.put_u8(greeting.protocol_min);
-    out.put_u8(greeting.protocol_max);
+    out.put_slice(&[greeting.protocol; 2]);
     put_postcard(&(greeting.link, &greeting.hello), out);
 }
 
-/// Checks the versions first, because the rest of another version's greeting may not parse.
 pub(super) fn parse(payload: &[u8], malformed: FrameError) -> Result<Greeting, FrameError> {
-    let Some((&[protocol_min, protocol_max], rest)) = payload.split_first_chunk::<2>() else {
+    let Some((&[_, protocol], rest)) = payload.split_first_chunk::<2>() else {
         return Err(malformed);
     };
-    agree(protocol_min, protocol_max)?;
-    let (link, hello) = take_postcard(rest).ok_or(malformed)?;
-    Ok(Greeting { protocol_min, protocol_max, link, hello })
+    let parsed: Option<(Link, Hello)> = take_postcard(rest);
+    if protocol != PROTOCOL {
+        // The rest of another protocol's greeting need not parse.
+        let hello = parsed.map(|(_, hello)| Box::new(hello));
+        return Err(FrameError::OtherProtocol { protocol, hello });
+    }
+    let (link, hello) = parsed.ok_or(malformed)?;
+    Ok(Greeting { protocol, link, hello })
 }
 
 pub(super) fn put_refusal(refusal: &Refusal, out: &mut BytesMut) {

@@ -1,4 +1,4 @@
-//! The frame in which a node tells a member where nodes listen. From feature level 3 on.
+//! The frame in which a node tells a member where nodes listen.
 //!
 //! It concerns only the two shells, so it is no [`Frame`](super::Frame).
 

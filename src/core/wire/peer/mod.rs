@@ -7,18 +7,19 @@
 //! | 4 | length of everything after the checksum |
 //! | 4 | CRC32C of everything after it |
 //! | 1 | kind of frame |
-//! | 1 | protocol version of the payload |
-//! | 2 | flags: 1 on a request for a quorum read, from version 4 on |
+//! | 1 | the protocol, [`PROTOCOL`]; 0 during the handshake |
+//! | 2 | flags: 1 on a request for a quorum read |
 //! | 8 | call id, shared by a request and its response; 0 if there is no response |
 //! | 4 | the sender's ring epoch in a message between shards; otherwise 0 |
 //! | 4 | remaining timeout in milliseconds; 0 if it does not apply |
 //! | n | payload |
 //!
-//! The value path ([`legacy::Message`]s with keys and values) has a hand-written encoding, and
-//! its payloads decode as zero-copy slices of the received bytes. Everything else uses postcard.
-//! The first frame in each direction is a handshake with the node's range of protocol versions.
-//! Handshakes and refusals have the same layout in every version, so nodes without a common version
-//! can still report that to each other.
+//! The value path (the messages with keys and values) has a hand-written encoding, and its payloads
+//! decode as zero-copy slices of the received bytes. Everything else uses postcard.
+//!
+//! All nodes of a cluster speak one protocol, which each names in its first frame. Handshakes and
+//! refusals have the same layout in every protocol, so nodes with different ones can still report
+//! that to each other.
 //!
 //! A malformed frame is an error, never a panic: the shell closes the link and counts it.
 //!
@@ -27,26 +28,25 @@
 //! | 1, 2, 62 | hello, its answer, a refusal | `greeting.rs` |
 //! | 3 | a message of the control plane | postcard |
 //! | 4, 5 | challenge, proof | `entry.rs` |
-//! | 9 | conditions | a bit for each (`status/conditions.rs`); the upper four from version 5 on |
+//! | 9 | conditions | a bit for each (`status/conditions.rs`) |
 //! | 10 | compressed frames, at most 16 MiB | `compression.rs` |
 //! | 11 | locations | postcard: node ids, each with `IP:PORT` as text |
 //! | 13 | usage | postcard: a request, or keys, memory, disk and request counters |
-//! | 14 | advertisement, from version 5 on | postcard: optional ports, and the state of Sentinel |
+//! | 14 | advertisement | postcard: optional ports, and the state of Sentinel |
 //! | 17 | published | postcard: a shard's count of broadcasts with messages |
 //! | 19 | a shard's message without a kind of its own | postcard |
 //! | 20, 21 | a forwarded write, its reply | `value.rs` |
 //! | 22, 23, 43 | a replicated write, its acknowledgement, a replicated batch | `value.rs` |
 //! | 24, 25 | a read, its reply | `value.rs` |
-//! | 26 | consensus messages, from version 5 on | `bundle/` |
+//! | 26 | consensus messages | `bundle/` |
+//! | 27 | a broadcast | `value.rs` |
 //!
-//! A link uses the highest version that both sides speak. `golden_v1.txt` holds the bytes of
-//! version 1, and a test compares the code with them.
+//! `tests/golden.txt` holds the bytes of sample frames. If they change, [`PROTOCOL`] must too.
 
 mod advertisement;
 mod bundle;
 mod compression;
 mod conditions;
-mod downgrade;
 mod entry;
 mod greeting;
 mod locations;
@@ -59,17 +59,15 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 pub use crate::cluster::Refusal;
-pub use crate::legacy::level_of_message;
 use crate::limits::LINK_FRAME_BYTES_MAX;
 use crate::marks::sometimes;
-use crate::{cluster, legacy};
+use crate::{cluster, shard};
 pub use advertisement::{encode_advertisement, take_advertisement};
 pub use bundle::{Bundler, bundle_len, take_bundle};
 pub use compression::{compress, is_compressed, take_compressed};
 pub use conditions::{encode_conditions, take_conditions};
-pub use downgrade::to_version;
 pub use entry::{Entry, decode_entry, encode_entry};
-pub use greeting::{Greeting, Link, PROTOCOL_MAX, PROTOCOL_MIN, agree};
+pub use greeting::{Greeting, Link, PROTOCOL, protocol_of_refusal};
 pub use locations::{Location, encode_locations, take_locations};
 pub use published::{Published, encode_published, take_published};
 use reader::Reader;
@@ -101,7 +99,7 @@ pub enum Frame {
     /// A message between control planes.
     Cluster(cluster::Message),
     /// A message between shards.
-    Shard(legacy::Message),
+    Shard(shard::Message),
 }
 
 /// A frame decoding error. The link must be closed; no part of the frame was used.
@@ -122,28 +120,25 @@ pub enum FrameError {
     /// The checksum does not match: the frame was corrupted in transit.
     #[error("frame checksum mismatch")]
     Checksum,
-    /// A kind that this version does not have.
+    /// A kind that the protocol does not have.
     #[error("unknown frame kind {kind}")]
     UnknownKind {
         /// The kind.
         kind: u8,
     },
-    /// A version that was not agreed on.
+    /// A frame after the handshake has another protocol than the greeting.
     #[error("a frame uses unsupported peer protocol version {version}")]
     UnknownVersion {
         /// The version.
         version: u8,
     },
-    /// The two nodes have no version in common.
-    #[error(
-        "no common peer protocol version: this node supports {PROTOCOL_MIN} to {PROTOCOL_MAX}, \
-         the other {min} to {max}; upgrade the older one"
-    )]
-    NoCommonVersion {
-        /// The oldest version that the other node speaks.
-        min: u8,
-        /// The newest.
-        max: u8,
+    /// The greeting of a node that speaks another protocol.
+    #[error("the other node speaks peer protocol {protocol}, and this node {PROTOCOL}")]
+    OtherProtocol {
+        /// The other node's protocol.
+        protocol: u8,
+        /// The sender, if its greeting has the layout of this protocol.
+        hello: Option<Box<cluster::Hello>>,
     },
     /// An unexpected authentication challenge or proof.
     #[error("unexpected request for cluster secret authentication")]
@@ -188,11 +183,12 @@ mod kind {
     pub(super) const READ: u8 = 24;
     pub(super) const READ_REPLY: u8 = 25;
     pub(super) const BUNDLE: u8 = 26;
+    pub(super) const BROADCAST: u8 = 27;
     pub(super) const REPLICATE_BATCH: u8 = 43;
     pub(super) const REFUSAL: u8 = 62;
 }
 
-/// Appends a frame in the newest version of the protocol.
+/// Appends a frame.
 ///
 /// # Errors
 /// [`FrameError::TooLong`]: nothing was appended.
@@ -211,8 +207,8 @@ pub fn encode(frame: &Frame, out: &mut BytesMut) -> Result<(), FrameError> {
             put_postcard(message, out);
         }
         Frame::Shard(message) => {
+            let is_settled = message.is_settled();
             let (epoch, message) = message.unfenced();
-            let (is_settled, message) = message.unsettled();
             if !value::put(message, out) {
                 put_header(plain_header(kind::SHARD), out);
                 put_postcard(message, out);
@@ -287,28 +283,29 @@ fn take_body(
 }
 
 fn parse(header: Header, payload: Bytes) -> Result<Frame, FrameError> {
-    let malformed = FrameError::Malformed { kind: header.kind };
+    let malformed = || FrameError::Malformed { kind: header.kind };
     if matches!(header.kind, kind::HELLO | kind::HELLO_ACK | kind::REFUSAL) {
         return parse_handshake(header, &payload);
     }
     if matches!(header.kind, kind::CHALLENGE | kind::PROOF) {
         return Err(FrameError::SecretAsked);
     }
-    if !(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&header.version) {
+    if header.version != PROTOCOL {
         return Err(FrameError::UnknownVersion { version: header.version });
     }
-    let may_have_epoch = header.version > PROTOCOL_MIN && header.kind != kind::CLUSTER;
-    let may_be_settled = header.version >= 4 && matches!(header.kind, kind::READ | kind::SHARD);
+    let may_have_epoch = header.kind != kind::CLUSTER;
+    let may_be_settled = matches!(header.kind, kind::READ | kind::SHARD);
     if header.flags > may_be_settled.into() || header.epoch != 0 && !may_have_epoch {
-        return Err(malformed);
+        return Err(malformed());
     }
-    let fenced = |message: legacy::Message| {
+    let fenced = |message: shard::Message| {
         Frame::Shard(message.settled_if(header.flags != 0).fenced(header.epoch))
     };
     let frame = match header.kind {
         kind::CLUSTER => take_postcard(&payload).map(Frame::Cluster),
         kind::SHARD => take_postcard(&payload).map(fenced),
         kind::FORWARD
+        | kind::BROADCAST
         | kind::FORWARD_REPLY
         | kind::REPLICATE
         | kind::REPLICATE_ACK
@@ -317,10 +314,10 @@ fn parse(header: Header, payload: Bytes) -> Result<Frame, FrameError> {
         | kind::READ_REPLY => value::take(header, &mut Reader::new(payload)).map(fenced),
         unknown => return Err(FrameError::UnknownKind { kind: unknown }),
     };
-    frame.ok_or(malformed)
+    frame.ok_or_else(malformed)
 }
 
-/// Parses the frames that precede version agreement.
+/// Parses the frames whose layout is the same in every protocol.
 fn parse_handshake(header: Header, payload: &[u8]) -> Result<Frame, FrameError> {
     let malformed = FrameError::Malformed { kind: header.kind };
     match header.kind {
@@ -337,7 +334,7 @@ fn put_greeting(kind: u8, greeting: &Greeting, out: &mut BytesMut) {
 
 /// The header of a message that carries all of itself in its payload.
 fn plain_header(kind: u8) -> Header {
-    Header { kind, version: PROTOCOL_MAX, ..Header::default() }
+    Header { kind, version: PROTOCOL, ..Header::default() }
 }
 
 fn put_postcard(message: &impl serde::Serialize, out: &mut BytesMut) {

@@ -1,4 +1,4 @@
-//! The frame from which a node learns that it has missed published messages. From version 5 on.
+//! The frame from which a node learns that it has missed published messages.
 //! It concerns only the two shells, so it is no [`Frame`](super::Frame).
 
 use bytes::{Bytes, BytesMut};

@@ -3,7 +3,6 @@
 mod golden;
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -12,16 +11,14 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::api::{
-    Attempt, BatchKind, Cause, Expiry, Fault, Holding, Item, Level, OnlyIf, Op, RequestId, Scan,
-    WriteContext, Written,
+    Attempt, BatchKind, Cause, Consistency, Expiry, Fault, Holding, Item, OnlyIf, Op, Reply,
+    Request, RequestId, Scan, WriteContext, Written,
 };
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock, VersionVector};
-use crate::cluster::message::Ballot;
-use crate::cluster::{ClusterId, Hello, Layout, Role, node_id};
+use crate::cluster::{Ballot, ClusterId, Hello, Layout, Role, node_id};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::legacy::{Message, Nack, ReadAnswer, Reply, Request};
-use crate::shard::Stamp;
-use crate::shard::message::{CallId, HoldWork, PageOf, ReplicaItem, Witness};
+use crate::shard::message::{CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Witness};
+use crate::shard::{Message, Stamp};
 use crate::time::Hlc;
 
 fn encoded(frame: &Frame) -> BytesMut {
@@ -119,9 +116,9 @@ impl Draw {
             id: RequestId(self.0.random()),
             at_ms: self.number(),
             dot: self.dot(),
-            print: self.number(),
+            fingerprint: self.number(),
             existed: self.flag(),
-            owed: self.flag(),
+            in_logged_batch: self.flag(),
         }
     }
 
@@ -134,11 +131,7 @@ impl Draw {
     }
 
     fn context(&mut self) -> WriteContext {
-        match self.below(3) {
-            0 => WriteContext::Known,
-            1 => WriteContext::Shown(self.dot()),
-            _ => WriteContext::Token(self.bytes()),
-        }
+        self.maybe(Self::bytes).map_or(WriteContext::Known, WriteContext::Token)
     }
 
     fn expiry(&mut self) -> Expiry {
@@ -188,7 +181,7 @@ impl Draw {
     fn request(&mut self) -> Request {
         Request {
             op: self.op(),
-            level: Level::ALL[self.below(Level::ALL.len())],
+            level: Consistency::VARIANTS[self.below(Consistency::VARIANTS.len())],
             by_policy: false,
             r: self.maybe(|draw| draw.0.random()),
             w: self.maybe(|draw| draw.0.random()),
@@ -196,6 +189,8 @@ impl Draw {
             request_id: self.maybe(|draw| RequestId(draw.0.random())),
             attempt: self.attempt(),
             previous: self.flag(),
+            is_timeout_chosen: false,
+            variation: None,
             context: true,
             session: self.maybe(|_| Box::default()),
         }
@@ -239,7 +234,7 @@ impl Draw {
     }
 
     fn nack(&mut self) -> Nack {
-        const NACKS: [Nack; 8] = [
+        const NACKS: [Nack; 11] = [
             Nack::Overloaded,
             Nack::DiskFull,
             Nack::Rebuilding,
@@ -247,7 +242,10 @@ impl Draw {
             Nack::Expired,
             Nack::Stopping,
             Nack::HintsFull,
-            Nack::Done,
+            Nack::AlreadyApplied,
+            Nack::Locked,
+            Nack::CorruptRecord,
+            Nack::ClockUncertain,
         ];
         NACKS[self.below(NACKS.len())]
     }
@@ -350,9 +348,7 @@ impl Draw {
             }
         }
     }
-}
 
-impl Draw {
     fn reply_message(&mut self) -> Message {
         let call = CallId(self.number());
         match self.below(8) {
@@ -449,7 +445,8 @@ impl Draw {
             1 => Frame::HelloAck(self.greeting()),
             2 => Frame::Refusal(Refusal { code: "no".to_string(), text: "because".to_string() }),
             3 => Frame::Cluster(self.cluster_message()),
-            4..8 => Frame::Shard(self.question()),
+            4 => Frame::Shard(self.question().fenced(self.small())),
+            5..8 => Frame::Shard(self.question()),
             _ => Frame::Shard(self.reply_message()),
         }
     }
@@ -594,30 +591,56 @@ fn payloads_are_slices_of_the_frame() {
 }
 
 #[test]
-fn nodes_agree_on_the_highest_version_that_both_speak() {
-    assert_eq!(agree(1, 1), Ok(1));
-    assert_eq!(agree(1, 200), Ok(6));
-    assert_eq!(agree(2, 4), Ok(4));
-    assert_eq!(agree(1, 3), Ok(3));
-    assert_eq!(agree(1, 2), Ok(2));
-    assert_eq!(agree(0, 1), Ok(1));
-    for (min, max) in [(7, 8), (0, 0), (2, 1)] {
-        let error = agree(min, max).unwrap_err();
-        assert_eq!(error, FrameError::NoCommonVersion { min, max });
-        assert!(error.to_string().contains(&format!("{min} to {max}")));
+fn a_greeting_or_a_frame_of_another_protocol_is_refused() {
+    for protocol in [PROTOCOL - 1, PROTOCOL + 1] {
+        let greeting = Greeting { protocol, ..fixed_greeting() };
+        let hello = Some(Box::new(greeting.hello.clone()));
+        let mut bytes = encoded(&Frame::Hello(greeting));
+        assert_eq!(decode(&mut bytes), Err(FrameError::OtherProtocol { protocol, hello }));
+        let mut bytes = encoded(&Frame::Cluster(cluster::Message::Ping { seq: 7 }));
+        bytes[PREFIX_BYTES + 1] = protocol;
+        let expected = FrameError::UnknownVersion { version: protocol };
+        assert_eq!(decode(&mut resealed(bytes)), Err(expected));
     }
 }
 
 #[test]
-fn a_greeting_of_a_far_newer_node_is_refused_by_its_range_alone() {
+fn a_greeting_of_a_far_newer_node_is_refused_by_its_number_alone() {
     let mut bytes = BytesMut::new();
     bytes.put_bytes(0, PREFIX_BYTES);
     let header = Header { kind: kind::HELLO, version: 9, flags: 3, ..Header::default() };
     put_header(header, &mut bytes);
     bytes.put_slice(&[8, 9]);
     bytes.put_slice(b"a layout from years to come");
-    let expected = FrameError::NoCommonVersion { min: 8, max: 9 };
+    let expected = FrameError::OtherProtocol { protocol: 9, hello: None };
     assert_eq!(decode(&mut resealed(bytes)), Err(expected));
+}
+
+#[test]
+fn a_request_or_a_reply_that_is_nested_without_end_is_an_error() {
+    use crate::api::convergent::Edit;
+    use crate::api::{Command, ConvergentWrite};
+
+    let (call, partition) = (CallId(1), PartitionId(0));
+    let write = |edit| {
+        let write = Box::new(ConvergentWrite { key: Key::plain("k"), edit, bytes_max: 0 });
+        let request = Request::new(Op::Conditional(Box::new(Command::Convergent(write))));
+        Message::Forward { call, partition, request: Box::new(request) }
+    };
+    let reply = |reply| Message::ForwardReply { call, reply: Box::new(reply) };
+    for (plain, nested) in [
+        (write(Edit::Delete), write(Edit::Block(vec![Edit::Delete]))),
+        (reply(Reply::Count(0)), reply(Reply::Degraded(Box::new(Reply::Count(0))))),
+    ] {
+        let nested = Frame::Shard(nested);
+        check(&nested);
+        let (plain, nested) = (encoded(&Frame::Shard(plain)), encoded(&nested));
+        let start = (HEADER_BYTES..plain.len()).find(|&at| plain[at] != nested[at]).unwrap();
+        let level = &nested[start..][..nested.len() - plain.len()];
+        let bytes = [&plain[..start], &level.repeat(1_000_000), &plain[start..]].concat();
+        let decoded = decode(&mut resealed(bytes.as_slice().into()));
+        assert!(matches!(decoded, Err(FrameError::Malformed { .. })));
+    }
 }
 
 #[test]
@@ -645,7 +668,7 @@ fn fixed_greeting() -> Greeting {
         partitions: 1_024,
         replicas: 3,
     };
-    Greeting { protocol_max: 1, ..Greeting::new(Link::Data(1), hello) }
+    Greeting::new(Link::Data(1), hello)
 }
 
 #[test]

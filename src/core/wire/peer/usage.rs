@@ -1,5 +1,5 @@
-//! The frame in which a node asks a member for its [`Usage`], or gives its own. From feature level
-//! 3 on. It concerns only the two shells, so it is no [`Frame`](super::Frame).
+//! The frame in which a node asks a member for its [`Usage`], or gives its own. It concerns only
+//! the two shells, so it is no [`Frame`](super::Frame).
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};

@@ -11,26 +11,30 @@
 //! | entry | flags 1, dot, hlc 8, [expiry 8], [rid 8], [tag 1, path bytes], payload bytes |
 //! | object | list of entries, ascending by dot; clock |
 //! | item | key, object, list of dots, 0 or 1 and then a stamp |
-//! | stamp | id 16, milliseconds 8, dot, print 8, flags 1: 1 existed, 2 owed |
+//! | stamp | id 16, milliseconds 8, dot, fingerprint 8, flags 1: 1 existed, 2 in a logged batch |
 //! | expiry | kind 1: 1 kept, 2 after, 3 at; except for 1, milliseconds 8 |
 //! | request | flags 1, level 1, [r 1], [w 1], [id 16], `[expiry]`, kind 1, key, context, value |
 //! | expire | request to kind, key, condition 1: 1 has no TTL, 2 has a TTL; 4 earlier, 8 later |
 //! | batch | request to kind, 0 any, 1 isolated, 2 part, 3 finish and hlc 8; list of key, value |
+//! | broadcast | shard 2, postcard |
 //! | read, answer | as below; then, if the reader uses a session, postcard |
 //! | ends | batch whose values expire at different times; list of key, value, 0 or expiry |
+//!
+//! A forwarded request leaves out what only its coordinator uses: `by_policy`, `variation`,
+//! `is_timeout_chosen`, `context` and the clock of a session. They arrive as in [`Request::new`].
 
 use bytes::{BufMut, BytesMut};
 
 use super::reader::{Reader, put_bytes, put_length, put_list, put_varint};
 use super::{Header, kind, take_postcard};
 use crate::api::{
-    Attempt, BatchKind, Cause, Expiry, Item, Level, OnlyIf, Op, RequestId, WriteContext, Written,
+    Attempt, BatchKind, Broadcast, Cause, Command, Consistency, Expiry, Item, OnlyIf, Op, Reply,
+    Request, RequestId, WriteContext, Written,
 };
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::legacy::{Message, Nack, ReadAnswer, Reply, Request};
-use crate::shard::Stamp;
-use crate::shard::message::{CallId, ReplicaItem};
+use crate::shard::message::{CallId, Nack, ReadAnswer, ReplicaItem};
+use crate::shard::{Message, ShardId, Stamp};
 use crate::time::Hlc;
 
 const ENTRY_EXPIRY: u8 = 1;
@@ -55,12 +59,12 @@ const OP_OTHER: u8 = 3;
 const OP_EXPIRE: u8 = 4;
 const OP_EXPIRES: u8 = 5;
 const CONTEXT_KNOWN: u8 = 0;
-const CONTEXT_SHOWN: u8 = 1;
-const CONTEXT_TOKEN: u8 = 2;
+const CONTEXT_TOKEN: u8 = 1;
 const REPLY_WRITTEN: u8 = 0;
 const REPLY_BATCH: u8 = 1;
 const REPLY_OTHER: u8 = 2;
 const REPLY_BATCH_EVENTS: u8 = 3;
+const REPLY_EVALUATED: u8 = 4;
 const WRITTEN_EXISTED: u8 = 1;
 const WRITTEN_PREVIOUS: u8 = 2;
 const ANSWER_OBJECT: u8 = 0;
@@ -69,12 +73,18 @@ const ANSWER_UNKNOWN: u8 = 2;
 const ANSWER_REFUSED: u8 = 3;
 
 /// Appends header and payload, if the message belongs to the value path.
+#[expect(clippy::wildcard_enum_match_arm, reason = "postcard encodes the others")]
 pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
     match message {
         Message::Forward { call, partition, request } => {
             start(kind::FORWARD, *call, request.left_ms, out);
             out.put_u16_le(partition.0);
             put_request(out, request);
+        }
+        Message::Broadcast { call, shard, request } => {
+            start(kind::BROADCAST, *call, request.left_ms, out);
+            out.put_u16_le(shard.0);
+            put_last(out, Broadcast::of(&request.op));
         }
         Message::ForwardReply { call, reply } => {
             start(kind::FORWARD_REPLY, *call, 0, out);
@@ -111,27 +121,7 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
             put_answer(out, answer);
             put_last(out, witness.as_deref());
         }
-        Message::Page { .. }
-        | Message::PageReply { .. }
-        | Message::Count { .. }
-        | Message::CountReply { .. }
-        | Message::Explain { .. }
-        | Message::ExplainReply { .. }
-        | Message::Verify { .. }
-        | Message::VerifyReply { .. }
-        | Message::Outcome { .. }
-        | Message::OutcomeReply { .. }
-        | Message::ClockSummary { .. }
-        | Message::Search(_)
-        | Message::CompareKeys { .. }
-        | Message::Hint { .. }
-        | Message::Hold { .. }
-        | Message::Held { .. }
-        | Message::Apply { .. }
-        | Message::Applied { .. }
-        | Message::Consensus(_)
-        | Message::Ring(_)
-        | Message::Release { .. } => return false,
+        _ => return false,
     }
     true
 }
@@ -145,6 +135,12 @@ pub(super) fn take(header: Header, reader: &mut Reader) -> Option<Message> {
             let partition = take_partition(reader)?;
             let request = Box::new(take_request(reader, left_ms)?);
             Message::Forward { call, partition, request }
+        }
+        kind::BROADCAST => {
+            let shard = ShardId(reader.u16()?);
+            let command = Command::Broadcast(take_postcard(&reader.rest())?);
+            let request = Request { left_ms, ..Request::new(Op::Conditional(Box::new(command))) };
+            Message::Broadcast { call, shard, request: Box::new(request) }
         }
         kind::FORWARD_REPLY => Message::ForwardReply { call, reply: Box::new(take_reply(reader)?) },
         kind::REPLICATE => {
@@ -185,8 +181,7 @@ pub(super) fn take(header: Header, reader: &mut Reader) -> Option<Message> {
     (reader.left() == 0).then_some(message)
 }
 
-/// Appends the optional trailer that a session or a pre-read adds to a read. It is rare, so it uses
-/// postcard.
+/// Appends the optional last part of a payload, in postcard.
 fn put_last(out: &mut BytesMut, last: Option<&impl serde::Serialize>) {
     if let Some(last) = last {
         super::put_postcard(last, out);
@@ -198,9 +193,7 @@ fn take_last<T: serde::de::DeserializeOwned>(reader: &mut Reader) -> Option<Box<
 }
 
 fn start(kind: u8, call: CallId, left_ms: u32, out: &mut BytesMut) {
-    let header =
-        Header { kind, version: super::PROTOCOL_MAX, call: call.0, left_ms, ..Header::default() };
-    super::put_header(header, out);
+    super::put_header(Header { call: call.0, left_ms, ..super::plain_header(kind) }, out);
 }
 
 fn put_request(out: &mut BytesMut, request: &Request) {
@@ -395,10 +388,6 @@ fn take_batch_kind(reader: &mut Reader) -> Option<BatchKind> {
 fn put_context(out: &mut BytesMut, context: &WriteContext) {
     match context {
         WriteContext::Known => out.put_u8(CONTEXT_KNOWN),
-        WriteContext::Shown(dot) => {
-            out.put_u8(CONTEXT_SHOWN);
-            put_dot(out, dot);
-        }
         WriteContext::Token(token) => {
             out.put_u8(CONTEXT_TOKEN);
             put_bytes(out, token);
@@ -409,26 +398,22 @@ fn put_context(out: &mut BytesMut, context: &WriteContext) {
 fn take_context(reader: &mut Reader) -> Option<WriteContext> {
     match reader.u8()? {
         CONTEXT_KNOWN => Some(WriteContext::Known),
-        CONTEXT_SHOWN => Some(WriteContext::Shown(take_dot(reader)?)),
         CONTEXT_TOKEN => Some(WriteContext::Token(reader.bytes()?)),
         _ => None,
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "postcard encodes every reply")]
 fn put_reply(out: &mut BytesMut, reply: &Reply) {
     match reply {
         Reply::Written(written) => {
             out.put_u8(REPLY_WRITTEN);
-            put_dot(out, &written.dot);
-            let has_previous = u8::from(written.previous.is_some()) * WRITTEN_PREVIOUS;
-            out.put_u8((u8::from(written.existed) * WRITTEN_EXISTED) | has_previous);
-            out.put_u8(written.acks_home);
-            out.put_u8(written.acks_fallback);
-            out.put_u32_le(written.siblings);
-            put_bytes(out, &written.context);
-            if let Some(previous) = &written.previous {
-                put_bytes(out, previous);
-            }
+            put_written(out, written);
+        }
+        Reply::Evaluated { result, written: Some(written) } => {
+            out.put_u8(REPLY_EVALUATED);
+            put_written(out, written);
+            super::put_postcard(result, out);
         }
         Reply::BatchWritten { count, isolated, events } => {
             out.put_u8(if events.is_empty() { REPLY_BATCH } else { REPLY_BATCH_EVENTS });
@@ -441,17 +426,7 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
                 });
             }
         }
-        other @ (Reply::Read(_)
-        | Reply::Page(_)
-        | Reply::Count(_)
-        | Reply::Explained(_)
-        | Reply::Searched(_)
-        | Reply::Verified(_)
-        | Reply::Defined { .. }
-        | Reply::Conflicts(_)
-        | Reply::Outcome(_)
-        | Reply::Unchanged { .. }
-        | Reply::Fault(_)) => {
+        other => {
             out.put_u8(REPLY_OTHER);
             super::put_postcard(other, out);
         }
@@ -460,27 +435,10 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
 
 fn take_reply(reader: &mut Reader) -> Option<Reply> {
     match reader.u8()? {
-        REPLY_WRITTEN => {
-            let dot = take_dot(reader)?;
-            let flags = reader.u8()?;
-            if flags & !(WRITTEN_EXISTED | WRITTEN_PREVIOUS) != 0 {
-                return None;
-            }
-            let (acks_home, acks_fallback) = (reader.u8()?, reader.u8()?);
-            let siblings = reader.u32()?;
-            let context = reader.bytes()?;
-            let has_previous = flags & WRITTEN_PREVIOUS != 0;
-            let previous = if has_previous { Some(reader.bytes()?) } else { None };
-            let existed = flags & WRITTEN_EXISTED != 0;
-            Some(Reply::Written(Written {
-                dot,
-                existed,
-                context,
-                acks_home,
-                acks_fallback,
-                siblings,
-                previous,
-            }))
+        REPLY_WRITTEN => take_written(reader).map(Reply::Written),
+        REPLY_EVALUATED => {
+            let written = Some(take_written(reader)?);
+            Some(Reply::Evaluated { result: take_last(reader)?, written })
         }
         REPLY_BATCH => {
             let (count, isolated) = (reader.u32()?, reader.flag()?);
@@ -495,6 +453,35 @@ fn take_reply(reader: &mut Reader) -> Option<Reply> {
         REPLY_OTHER => take_postcard(&reader.rest()),
         _ => None,
     }
+}
+
+fn put_written(out: &mut BytesMut, written: &Written) {
+    put_dot(out, &written.dot);
+    let has_previous = u8::from(written.previous.is_some()) * WRITTEN_PREVIOUS;
+    out.put_u8((u8::from(written.existed) * WRITTEN_EXISTED) | has_previous);
+    out.put_u8(written.acks_home);
+    out.put_u8(written.acks_fallback);
+    out.put_u32_le(written.siblings);
+    put_bytes(out, &written.context);
+    if let Some(previous) = &written.previous {
+        put_bytes(out, previous);
+    }
+}
+
+#[inline]
+fn take_written(reader: &mut Reader) -> Option<Written> {
+    let dot = take_dot(reader)?;
+    let flags = reader.u8()?;
+    if flags & !(WRITTEN_EXISTED | WRITTEN_PREVIOUS) != 0 {
+        return None;
+    }
+    let (acks_home, acks_fallback) = (reader.u8()?, reader.u8()?);
+    let siblings = reader.u32()?;
+    let context = reader.bytes()?;
+    let has_previous = flags & WRITTEN_PREVIOUS != 0;
+    let previous = if has_previous { Some(reader.bytes()?) } else { None };
+    let existed = flags & WRITTEN_EXISTED != 0;
+    Some(Written { dot, existed, context, acks_home, acks_fallback, siblings, previous })
 }
 
 fn put_answer(out: &mut BytesMut, answer: &ReadAnswer) {
@@ -537,7 +524,7 @@ fn put_item(out: &mut BytesMut, item: &ReplicaItem) {
         out.put_u128_le(stamp.id.0);
         out.put_u64_le(stamp.at_ms);
         put_dot(out, &stamp.dot);
-        out.put_u64_le(stamp.print);
+        out.put_u64_le(stamp.fingerprint);
         out.put_u8(stamp.flags());
     }
 }
@@ -553,9 +540,9 @@ fn take_item(reader: &mut Reader) -> Option<ReplicaItem> {
 
 fn take_stamp(reader: &mut Reader) -> Option<Stamp> {
     let id = RequestId(u128::from_le_bytes(reader.fixed()?));
-    let (at_ms, dot, print) = (reader.u64()?, take_dot(reader)?, reader.u64()?);
-    let (existed, owed) = Stamp::of_flags(reader.u8()?)?;
-    Some(Stamp { id, at_ms, dot, print, existed, owed })
+    let (at_ms, dot, fingerprint) = (reader.u64()?, take_dot(reader)?, reader.u64()?);
+    let (existed, in_logged_batch) = Stamp::of_flags(reader.u8()?)?;
+    Some(Stamp { id, at_ms, dot, fingerprint, existed, in_logged_batch })
 }
 
 fn put_object(out: &mut BytesMut, object: &Object) {
@@ -649,18 +636,21 @@ fn take_partition(reader: &mut Reader) -> Option<PartitionId> {
     reader.u16().map(PartitionId)
 }
 
-fn number_of_level(level: Level) -> u8 {
+fn number_of_level(level: Consistency) -> u8 {
     match level {
-        Level::One => 0,
-        Level::Sloppy => 1,
-        Level::Quorum => 2,
-        Level::Strict => 3,
-        Level::All => 4,
+        Consistency::One => 0,
+        Consistency::Sloppy => 1,
+        Consistency::Quorum => 2,
+        Consistency::Strict => 3,
+        Consistency::All => 4,
+        Consistency::Local => 5,
+        Consistency::Each => 6,
+        Consistency::Available => 7,
     }
 }
 
-fn level_of(number: u8) -> Option<Level> {
-    Level::ALL.into_iter().find(|level| number_of_level(*level) == number)
+fn level_of(number: u8) -> Option<Consistency> {
+    Consistency::VARIANTS.iter().copied().find(|level| number_of_level(*level) == number)
 }
 
 fn number_of(nack: Nack) -> u8 {
@@ -672,7 +662,10 @@ fn number_of(nack: Nack) -> u8 {
         Nack::Expired => 5,
         Nack::Stopping => 6,
         Nack::HintsFull => 7,
-        Nack::Done => 8,
+        Nack::AlreadyApplied => 8,
+        Nack::Locked => 9,
+        Nack::CorruptRecord => 10,
+        Nack::ClockUncertain => 11,
     }
 }
 
@@ -685,7 +678,10 @@ fn nack_of(number: u8) -> Option<Nack> {
         5 => Some(Nack::Expired),
         6 => Some(Nack::Stopping),
         7 => Some(Nack::HintsFull),
-        8 => Some(Nack::Done),
+        8 => Some(Nack::AlreadyApplied),
+        9 => Some(Nack::Locked),
+        10 => Some(Nack::CorruptRecord),
+        11 => Some(Nack::ClockUncertain),
         _ => None,
     }
 }

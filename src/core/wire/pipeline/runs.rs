@@ -36,13 +36,13 @@ use super::locks::Chain;
 use super::reads::Grouping;
 use super::{Entry, Pipeline, behind_unknown_write};
 use crate::api::transaction::Impact;
-use crate::api::{Command, Fault, FaultReason, Op, Outcome, Rejection, Reply, Request, Written};
+use crate::api::{Command, Fault, Op, Outcome, Rejection, Reply, Request, Rerun, Written};
 use crate::causality::Dot;
 use crate::cluster::View;
 use crate::hash::PartitionId;
 use crate::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::transaction::Builder;
 use crate::redis::{Evaluated, Value};
 use crate::wire::call::reply_bytes;
@@ -199,7 +199,7 @@ impl Pipeline {
     pub(super) fn end_run(&mut self, first: u64, reply: Reply) {
         let run = self.runs.remove(&first).expect("a run is sent under its first call");
         if let Reply::Fault(fault) = reply {
-            if fault.outcome() == Outcome::Refused || planted(ExtraBug::UnknownRunRepeated) {
+            if fault.outcome() == Outcome::Refused || planted(Bug::UnknownRunRepeated) {
                 self.dissolve(&run, &fault);
                 return self.make_runnable(first);
             }
@@ -260,12 +260,12 @@ impl Pipeline {
         sometimes!("the commands of a refused run were sent again");
         let is_aborted = matches!(
             fault,
-            Fault::Rejected(Rejection::Aborted { .. })
+            Fault::Rejected(Rejection::Aborted { .. } | Rejection::Rerun(_))
                 | Fault::BatchTooLarge { .. }
                 | Fault::ValueTooLarge { .. }
         );
         let commands_max = run.len() / SHRINKING;
-        let is_too_long = FaultReason::of(fault) == Some(FaultReason::RunTooLong);
+        let is_too_long = Rerun::of(fault) == Some(&Rerun::RunTooLong);
         if is_too_long {
             self.script_limit = ScriptLimit::below(run);
         }

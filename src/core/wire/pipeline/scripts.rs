@@ -1,14 +1,13 @@
 //! Which scripts may run beside other calls of their connection.
 //!
-//! From feature level 5 on a script may use any key, so it waits for all earlier calls and holds
-//! back all later ones. Its reply says whether its source rules that out
-//! (`redis/script/confinement/`). If so, its further calls lock only their partitions, including
-//! those that are already queued.
+//! A script may use any key, so it waits for all earlier calls and holds back all later ones. Its
+//! reply says whether its source rules that out (`redis/script/confinement/`). If so, its further
+//! calls lock only their partitions, including those that are already queued.
 
 use super::Pipeline;
 use super::locks::{Footprint, LockTable};
-use crate::api::{Capability, Transaction};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::Transaction;
+use crate::cluster::Layout;
 use crate::redis::Arguments;
 use crate::redis::script::{self, confinement};
 
@@ -29,7 +28,7 @@ impl Pipeline {
         // The calls before the first script have locked no partition, so it waits for all.
         let is_first = self.partitions.replace(layout.partitions).is_none();
         let mut footprint = if is_first { Footprint::everything() } else { declared };
-        if layout.supports(Capability::SpanningTransactions) && layout.partitions > 1 {
+        if layout.partitions > 1 {
             let Some(scripts) = fingerprint(transaction) else { return Footprint::everything() };
             footprint.unproven = (!self.confined.contains(&scripts)).then_some(scripts);
         }

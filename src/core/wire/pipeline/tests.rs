@@ -8,8 +8,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::api::{Consistency, FaultReason, RequestId};
-use crate::cluster::{ClusterId, Layout, Phase, Recall, Role};
+use crate::api::{Consistency, RequestId, Rerun};
+use crate::cluster::{ClusterId, Layout, Phase, Role, RollbackStatus};
 use crate::hash::Key;
 use crate::redis::{Evaluated, Value};
 use crate::time::Mono;
@@ -31,7 +31,7 @@ impl Driver {
             name: String::from("n1"),
             actor: None,
             phase: Phase::Member,
-            recall: Recall::Whole,
+            recall: RollbackStatus::Whole,
             layout: None,
             settled_at: None,
             members: BTreeMap::new(),
@@ -118,25 +118,24 @@ fn on_single_node() -> Driver {
 }
 
 #[test]
-fn a_script_is_ordered_with_every_command_on_its_partition() {
+fn a_script_that_may_use_any_key_is_ordered_with_every_command() {
     assert_ne!(Key::plain("{a}").token.partition(4), Key::plain("{b}").token.partition(4));
     let first = "SET {b}1 v|EVAL s 1 {a}1|GET {b}2";
     let later = "SET {a}2 v|GET {a}3|EVAL_RO s 1 {a}4|EVAL s 1 {c}1|GET {a}5";
     let waves = on_single_node().waves(&format!("{first}|{later}").replace("EVAL", "EVALSHA"));
-    assert_eq!(waves, [vec![0], vec![1], vec![2, 3, 4, 6], vec![5], vec![7]]);
+    assert_eq!(waves, [vec![0], vec![1], vec![2, 3, 4], vec![5], vec![6], vec![7]]);
 }
 
 #[test]
 fn scripts_that_took_too_long_together_go_on_in_shorter_runs() {
     let mut driver = on_single_node();
-    Arc::make_mut(driver.view.layout.as_mut().unwrap()).feature_level = 4;
     driver.send(&["EVALSHA s 1 k"; 17].join("|"));
     assert_eq!(driver.running(), [0]);
     driver.end(0, &Fault::TimedOut);
     for length in [16, 4] {
         assert_eq!(driver.running(), [1]);
         assert_eq!(driver.pipeline.runs[&1].len(), length);
-        driver.end(1, &FaultReason::RunTooLong.into_fault());
+        driver.end(1, &Rerun::RunTooLong.into_fault());
     }
     assert_eq!(driver.running(), [1]);
     assert!(driver.pipeline.runs.is_empty());
@@ -159,7 +158,6 @@ fn a_transaction_that_reads_one_key_is_strict_at_quorum_and_keeps_other_levels()
 #[test]
 fn a_write_that_has_not_been_submitted_begins_the_run_of_those_behind_it() {
     let mut driver = on_single_node();
-    Arc::make_mut(driver.view.layout.as_mut().unwrap()).feature_level = 4;
     driver.send("RPUSH a 1|RPUSH a 2|RPUSH a 3");
     assert!(driver.pipeline.may_extend_run());
     driver.send("RPUSH b 1");
@@ -168,11 +166,10 @@ fn a_write_that_has_not_been_submitted_begins_the_run_of_those_behind_it() {
     assert_eq!(driver.pipeline.runs[&0].len(), 3);
 }
 
-/// A driver at a single node of feature level 5.
-fn at_level_5(is_linearizable: bool) -> Driver {
+/// A driver at a single node whose default bucket may be linearizable.
+fn with_policy(is_linearizable: bool) -> Driver {
     let mut driver = on_single_node();
     let layout = Arc::make_mut(driver.view.layout.as_mut().unwrap());
-    layout.feature_level = 5;
     layout.extension.linearizable.extend(is_linearizable.then(|| Key::plain("").bucket));
     driver.connection.use_view(&driver.view);
     driver
@@ -181,24 +178,24 @@ fn at_level_5(is_linearizable: bool) -> Driver {
 #[test]
 fn a_linearizable_bucket_sends_a_pipeline_as_one_run_and_after_a_refusal_one_by_one() {
     let commands = "SET a 1 NX|MGET b c|HSET d f 1|DEL e f|SUNION g h|MSET i 1 j 2|GETDEL k";
-    let mut driver = at_level_5(true);
+    let mut driver = with_policy(true);
     driver.send(commands);
     assert_eq!(driver.running(), [0]);
     assert_eq!(driver.pipeline.runs[&0].len(), 7);
-    assert_eq!(at_level_5(true).waves(commands), [0, 0, 1, 2, 3, 4, 5, 6].map(|it| [it]));
+    assert_eq!(with_policy(true).waves(commands), [0, 0, 1, 2, 3, 4, 5, 6].map(|it| [it]));
 }
 
 #[test]
 fn newline_json_keeps_its_order_in_a_linearizable_bucket_unless_it_waives_that() {
     let commands = r#"{"cmd":"DELETE","key":"a"}|{"cmd":"DELETE","key":"b"}"#;
-    assert_eq!(at_level_5(true).waves(commands), [[0], [1]]);
-    assert_eq!(at_level_5(true).waves(&commands.replace('}', r#","unordered":true}"#)), [[0, 1]]);
+    assert_eq!(with_policy(true).waves(commands), [[0], [1]]);
+    assert_eq!(with_policy(true).waves(&commands.replace('}', r#","unordered":true}"#)), [[0, 1]]);
 }
 
 #[test]
 fn a_script_runs_alone_until_a_reply_shows_that_it_is_confined() {
     for (is_confined, expected) in [(false, vec![1]), (true, vec![1, 2])] {
-        let mut driver = at_level_5(false);
+        let mut driver = with_policy(false);
         driver.send("EVALSHA s 1 a|EVALSHA s 1 a|EVALSHA s 1 b|EVALSHA other 1 c|GET d");
         assert_eq!(driver.running(), [0]);
         let result = Evaluated { is_confined, ..Evaluated::of(Value::Null) };
@@ -209,7 +206,7 @@ fn a_script_runs_alone_until_a_reply_shows_that_it_is_confined() {
 
 #[test]
 fn scripts_across_partitions_share_a_request_only_with_each_other() {
-    let mut driver = at_level_5(false);
+    let mut driver = with_policy(false);
     driver.send(&format!("{}EVALSHA s 1 a|EVALSHA s 2 a b", "EVALSHA s 2 a b|".repeat(5)));
     for (first, scripts) in [(0, 1), (1, 4), (5, 1), (6, 1)] {
         assert_eq!(driver.running(), [first]);
@@ -224,7 +221,7 @@ fn enough_scripts_across_partitions_start_at_once_to_share_a_commit() {
     let mut throttle = crate::wire::throttle::Throttle::default();
     for (first, script, expected) in [(0, "EVALSHA s 2 a b", 50), (50, "EVALSHA s 1 a", 2)] {
         let started = (first..first + 50).filter(|&sender| {
-            let mut driver = at_level_5(false);
+            let mut driver = with_policy(false);
             driver.send(script);
             let next = driver.pipeline.next_admitted(&mut throttle, sender, Mono(0), &driver.view);
             matches!(next, Some(Admitted::Start(..)))
@@ -235,7 +232,7 @@ fn enough_scripts_across_partitions_start_at_once_to_share_a_commit() {
 
 #[test]
 fn reads_of_one_key_take_turns_and_share_a_request() {
-    let mut driver = at_level_5(false);
+    let mut driver = with_policy(false);
     driver.send("LINDEX a -1");
     assert_eq!(driver.running(), [0]);
     driver.send("LLEN b|LLEN a|TTL a|LLEN a");
@@ -318,7 +315,7 @@ fn a_command_runs_exactly_when_no_earlier_open_one_conflicts_with_it() {
 #[test]
 fn without_sites_a_reading_transaction_is_one_request_at_local_as_at_quorum() {
     for (level, requests) in [("quorum", 1), ("local", 1), ("one", 2)] {
-        let mut driver = at_level_5(false);
+        let mut driver = with_policy(false);
         driver.send(&format!("KV.CONSISTENCY LEVEL {level}|MULTI|GET a|GET b|EXEC"));
         driver.running();
         assert_eq!(driver.in_flight.len(), requests, "{level}");

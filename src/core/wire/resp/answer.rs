@@ -8,7 +8,7 @@ use super::admin::clients::ClientsCall;
 use super::admin::{cluster, config, describe, info, node, sentinel, slow_log};
 use super::modes::options::Enabling;
 use super::pubsub::Confirmation;
-use super::pubsub::broadcast::{self, Sums};
+use super::pubsub::broadcast::Sums;
 use super::queued_info::QueuedInfo;
 use super::writer::Writer;
 use super::{Version, own, own_slots, search, transaction};
@@ -276,7 +276,7 @@ fn one(
     match (body, reply) {
         // Clients send INFO when they connect, so it does without the counts rather than fail.
         (Body::Info(sections, bucket), _) => {
-            let counts = broadcast::of(reply);
+            let counts = reply.sums();
             info::put_info(writer, (&sections, bucket), &counts, session.audience, facts);
         }
         (Body::WithInfo(info), Reply::Evaluated { result, .. }) => {
@@ -456,6 +456,8 @@ pub(super) fn error_line(fault: &Fault) -> String {
         }
         Fault::Overloaded { .. } => format!("OVERLOADED {fault}"),
         Fault::Unavailable { .. }
+        | Fault::KeyInUse
+        | Fault::DiskStalled { .. }
         | Fault::Stale { .. }
         | Fault::NoCluster { .. }
         | Fault::ShuttingDown => {

@@ -8,8 +8,8 @@ use super::answer::Body;
 use super::plan::{request, request_id};
 use super::writer::Writer;
 use crate::api::{
-    AccessExt, Cause, Conflicts, Consistency, Explained, Holding, Op, Read, Request, Session,
-    VERIFIED_MAX, Verified, WriteContext, Written, collection,
+    Cause, Conflicts, Consistency, Explained, Holding, Op, Read, Request, Session, VERIFIED_MAX,
+    Verified, WriteContext, Written, collection,
 };
 use crate::causality::{VersionVector, written_ms};
 use crate::hash::Token;
@@ -182,9 +182,9 @@ pub(super) fn consistency(
     session: &mut Session,
 ) -> Result<Body, Refusal> {
     if let Some(level) = options(arguments, 1, &["level"])?.level {
-        session.set_consistency(level);
+        session.level = Some(level);
     }
-    Ok(Body::Consistency(session.consistency(), session.bucket))
+    Ok(Body::Consistency(session.level, session.bucket))
 }
 
 /// KV.BUCKET name. If the bucket does not exist, later commands are refused too, so that nothing

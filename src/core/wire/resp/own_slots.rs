@@ -12,7 +12,7 @@ use crate::cluster::{Layout, View};
 use crate::hash::{PartitionId, SLOTS, Token, slot};
 use crate::redis::pubsub::Delivery;
 use crate::wire::call::Replies;
-use crate::wire::{Facts, Gauges, GaugesExt, check};
+use crate::wire::{Facts, Gauges, check};
 
 /// The partitions for which the slot map names this node first.
 struct Share<'a> {

@@ -10,8 +10,8 @@ use super::pubsub::Subscriptions;
 use super::redirect::{self, Redirects};
 use super::transaction::Transactions;
 use super::wait::Copies;
-use crate::api::{AccessExt, Attempt, Fault, Op, Request, RequestId, Role, Session};
-use crate::redis::commands::{self, Command, Control, Group, Route, Verdict};
+use crate::api::{Attempt, Fault, Op, Request, RequestId, Role, Session};
+use crate::redis::commands::{self, Command, Control, Group, Route};
 use crate::redis::{Arguments, Refusal, wrong_number};
 use crate::time::Mono;
 use crate::wire::call::{self, Call};
@@ -115,7 +115,7 @@ impl Planner {
         if let Some(event) = AuditEvent::of_resp(self.last, arguments) {
             call.audit = Some(event);
         }
-        call.consistency = (session.consistency(), session.bucket);
+        call.consistency = (session.level, session.bucket);
         call.slot = redirect::first_slot(call.requests(), arguments.bucket);
         if self.is_monitored {
             self.note_for_monitors(accepted, arguments);
@@ -155,7 +155,7 @@ impl Planner {
             )));
         };
         sentinel::on_command(command, &mut session.audience)?;
-        if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {
+        if let Route::Refused(why) = command.route {
             let fault = not_supported(&command.name.to_ascii_uppercase(), why);
             if commands::is_unknown_to_redis(command) {
                 let name = arguments.shown(0, SHOWN_BYTES_MAX);
@@ -229,7 +229,7 @@ pub(super) fn request(op: Op, session: &Session) -> Request {
     // Modified in place, because a request is too large to copy at every step.
     let mut request = Request::new(op);
     request.session = witnessed;
-    match session.consistency() {
+    match session.level {
         Some(level) => request.set_consistency(level),
         None => request.by_policy = true,
     }

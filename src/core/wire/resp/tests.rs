@@ -9,7 +9,7 @@ use crate::hash::Key;
 use crate::limits::{
     ANSWER_BYTES_MAX, INLINE_BYTES_MAX, KEY_BYTES_MAX, RESP_ARRAY_MAX, TRANSACTION_BYTES_MAX,
 };
-use crate::wire::commands::{TABLE, Verdict};
+use crate::wire::commands::{Route, TABLE};
 use crate::wire::testing::{VALUE_BYTES_MAX, World};
 
 /// A command as clients write it: an array of bulk strings.
@@ -257,8 +257,8 @@ fn options_of_set_that_do_not_fit_are_refused() {
 #[test]
 fn every_other_command_says_what_it_will_be_or_why_it_never_will() {
     let mut world = World::new();
-    for entry in TABLE {
-        let (Verdict::Later(why) | Verdict::Never(why)) = entry.verdict else { continue };
+    for entry in &TABLE {
+        let Route::Refused(why) = entry.route else { continue };
         let answer = world.say(&command(&[entry.name, "k"]));
         let name = entry.name.to_ascii_uppercase();
         let answer = answer.replace(&format!("unknown command '{}': ", entry.name), "");

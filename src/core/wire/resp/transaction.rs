@@ -14,7 +14,7 @@ use super::queued_info::{QUEUED_INFO_MAX, QueuedInfo};
 use super::scope::info_sections;
 use super::writer::Writer;
 use crate::api::transaction::{Statement, Transaction, watched_versions};
-use crate::api::{self, AccessExt, Attempt, Fault, Op, Reply, RequestId, Session, Variation};
+use crate::api::{self, Attempt, Fault, Op, Reply, RequestId, Session, Variation};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};

@@ -126,7 +126,7 @@ impl Copies {
 fn promised((level, bucket): (Option<Consistency>, BucketId), layout: &Layout) -> usize {
     let replicas = layout.replica_set(PartitionId(0));
     let policy = layout.buckets.policy_in_effect(bucket);
-    let (level, w) = level.map_or((policy.consistency(), policy.numbers()[1]), |it| (it, None));
+    let (level, w) = level.map_or((policy.level, policy.w), |it| (it, None));
     let in_sites = layout.sites().map(|site| layout.in_site(replicas, site).len());
     let majorities = in_sites.filter(|&count| count > 0).map(|count| count / 2 + 1);
     match w {
@@ -134,6 +134,6 @@ fn promised((level, bucket): (Option<Consistency>, BucketId), layout: &Layout) -
         None if level == Consistency::Each => majorities.sum(),
         None if level == Consistency::Local => majorities.min().unwrap_or(0),
         None if level == Consistency::Available => 1,
-        None => level.level().required(replicas.len()),
+        None => level.required(replicas.len()),
     }
 }

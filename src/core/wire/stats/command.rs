@@ -4,7 +4,7 @@
 use crate::redis::commands::{self, Command, TABLE};
 
 /// Newline-JSON commands that Redis does not have, after the two that are worth finding at once.
-const JSON_COMMANDS: [&str; 35] = [
+const JSON_COMMANDS: [&str; 34] = [
     "get",
     "set",
     "delete",
@@ -34,7 +34,6 @@ const JSON_COMMANDS: [&str; 35] = [
     "terms",
     "embedding",
     "index_rebuild",
-    "cluster_upgrade",
     "cluster_add",
     "cluster_remove",
     "cluster_set_replicas",

@@ -18,7 +18,7 @@ pub enum Condition {
     ReloadFailed,
 }
 
-/// A set of conditions, one bit each. Bits that this version does not know are ignored.
+/// A set of conditions, one bit each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Conditions(pub u16);
 
@@ -144,16 +144,6 @@ impl Conditions {
             .with(Condition::LogStalled, status.has_stalled_log)
             .with(Condition::LockOverdue, status.has_overdue_lock);
         Condition::ALL.into_iter().fold(own, |all, it| all.with(it, holds(it)))
-    }
-
-    /// Those that a version of the peer protocol has.
-    #[must_use]
-    pub fn known_in(self, protocol: u8) -> Self {
-        match protocol {
-            ..=4 => Self(self.0 & 0x0f),
-            5 => Self(self.0 & 0xff),
-            6.. => self,
-        }
     }
 
     /// Whether clients and conversions should avoid the node. Memory fills and frees too often for

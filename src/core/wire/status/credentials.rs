@@ -20,7 +20,6 @@ pub struct Fingerprints {
 
 impl Gauges {
     /// Records the outcome of reloading one kind of file. A failure stays until a reload succeeds.
-    #[doc(hidden)]
     pub fn set_reload_failure(&self, kind: &'static str, failure: Option<String>) {
         let mut failures = self.reload_failures.lock().unwrap_or_else(PoisonError::into_inner);
         match failure {
@@ -30,7 +29,6 @@ impl Gauges {
     }
 
     /// A line on each reload that has failed.
-    #[doc(hidden)]
     pub fn reload_failures(&self) -> Vec<String> {
         let failures = self.reload_failures.lock().unwrap_or_else(PoisonError::into_inner);
         failures.values().cloned().collect()

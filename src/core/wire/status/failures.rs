@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use crate::api::{Consistency, Mode};
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
-use crate::cluster::{Layout, LayoutRingExt, LayoutSitesExt, Recall, View};
+use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
 use crate::shard::{Forecast, ReplicaCondition, Shortage};
-use crate::wire::{Condition, Conditions, Gauges, GaugesExt};
+use crate::wire::{Condition, Conditions, Gauges};
 
 const QUORUM_REQUESTS: &str = "quorum requests";
 const LOG_COMMANDS: &str = "commands such as INCR and HSET";
@@ -92,7 +92,7 @@ impl Evidence<'_> {
         // A node cannot write until its new epoch is durable. In a larger cluster it does not
         // connect to its peers until then, which the forecast reports.
         let awaits_epoch = self.view.actor.is_none() && self.layout.roles.len() == 1;
-        if self.view.recall == Recall::Asking || awaits_epoch {
+        if self.view.recall == RollbackStatus::Asking || awaits_epoch {
             return Some(Failure::of_node("this node is still starting"));
         }
         let is_stuck = self.holds_here(Condition::ShardStuck);
@@ -100,7 +100,7 @@ impl Evidence<'_> {
     }
 
     fn default_level(&self) -> Consistency {
-        self.layout.buckets.policy_in_effect(BucketId::default()).consistency()
+        self.layout.buckets.policy_in_effect(BucketId::default()).level
     }
 
     /// Whether the default bucket does without majorities, and every key of it can be served.

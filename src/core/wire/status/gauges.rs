@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::fsyncs::Fsyncs;
+use super::protocols::ProtocolMismatch;
 use crate::api::Replication;
 use crate::api::flush::FlushStatus;
 use crate::causality::NodeId;
@@ -85,6 +86,8 @@ pub struct Gauges {
     conditions: AtomicU16,
     /// The conditions that other members have reported over links that are still up.
     member_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
+    /// The peers that were recently found to speak another protocol, by cluster address.
+    pub(super) protocol_mismatches: Mutex<BTreeMap<String, ProtocolMismatch>>,
     /// The state of the search index.
     pub(crate) index: IndexGauges,
     /// The bytes sent to each other site.
@@ -208,32 +211,29 @@ impl Gauges {
         let figures = self.figures.iter().map(|gauge| gauge.load(Ordering::Relaxed));
         NAMES.into_iter().zip(figures).chain(derived)
     }
-}
 
-#[easy_ext::ext(GaugesExt)]
-pub impl Gauges {
-    fn search_index(&self) -> &IndexGauges {
+    pub fn search_index(&self) -> &IndexGauges {
         &self.index
     }
 
-    fn fsyncs(&self) -> MutexGuard<'_, Fsyncs> {
+    pub fn fsyncs(&self) -> MutexGuard<'_, Fsyncs> {
         self.fsyncs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn configure(&self, slow_log: SlowLogSettings, keyspace_events: EventFlags) {
+    pub fn configure(&self, slow_log: SlowLogSettings, keyspace_events: EventFlags) {
         self.slow_log.configure(|settings| *settings = slow_log);
         self.keyspace_events.get_or_init(|| keyspace_events);
     }
 
     /// New request counters for the calling thread, which become part of [`Gauges::requests`].
-    fn add_request_counters(&self) -> Arc<RequestCounters> {
+    pub fn add_request_counters(&self) -> Arc<RequestCounters> {
         let counters = Arc::new(RequestCounters::new(Arc::clone(&self.activity)));
         self.requests.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&counters));
         counters
     }
 
     /// The statistics of every command that was answered since startup, by its name.
-    fn requests(&self) -> BTreeMap<&'static str, CommandStats> {
+    pub fn requests(&self) -> BTreeMap<&'static str, CommandStats> {
         let mut totals = BTreeMap::new();
         for counters in &*self.requests.lock().unwrap_or_else(PoisonError::into_inner) {
             counters.add_to(&mut totals);
@@ -241,12 +241,12 @@ pub impl Gauges {
         totals
     }
 
-    fn set_process(&self, process: Process) {
+    pub fn set_process(&self, process: Process) {
         *self.process.lock().unwrap_or_else(PoisonError::into_inner) = process;
     }
 
     /// Sets the memory gauges that change without a write.
-    fn set_memory(&self, budget: u64, client_bytes: u64, store_bytes: u64, fill_percent: u64) {
+    pub fn set_memory(&self, budget: u64, client_bytes: u64, store_bytes: u64, fill_percent: u64) {
         let used = self.figures.iter().rev().skip(OF_REPLICAS);
         for (gauge, figure) in used.zip([store_bytes, client_bytes, budget]) {
             gauge.store(figure, Ordering::Relaxed);
@@ -256,90 +256,90 @@ pub impl Gauges {
     }
 
     /// Publishes this node's conditions, and returns those that held before.
-    fn set_conditions(&self, now: Conditions) -> Conditions {
+    pub fn set_conditions(&self, now: Conditions) -> Conditions {
         Conditions(self.conditions.swap(now.0, Ordering::Relaxed))
     }
 
     /// The conditions of this node.
-    fn conditions(&self) -> Conditions {
+    pub fn conditions(&self) -> Conditions {
         let is_full = self.figure("storage_full") > 0;
         Conditions(self.conditions.load(Ordering::Relaxed)).with(Condition::DiskFull, is_full)
     }
 
     /// Publishes the conditions of the other members.
-    fn set_member_conditions(&self, members: BTreeMap<NodeId, Conditions>) {
+    pub fn set_member_conditions(&self, members: BTreeMap<NodeId, Conditions>) {
         *self.member_conditions.lock().unwrap_or_else(PoisonError::into_inner) = members;
     }
 
     /// Publishes what the node knows about the primary, and returns what it knew before.
-    fn set_replication(&self, now: Option<Replication>) -> Option<Replication> {
+    pub fn set_replication(&self, now: Option<Replication>) -> Option<Replication> {
         let mut kept = self.replication.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut kept, now)
     }
 
     /// What the node knows about the primary.
-    fn replication(&self) -> Option<Replication> {
+    pub fn replication(&self) -> Option<Replication> {
         self.replication.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Publishes how the members' clocks compare.
-    fn set_clocks(&self, report: ClockReport) {
+    pub fn set_clocks(&self, report: ClockReport) {
         *self.clocks.lock().unwrap_or_else(PoisonError::into_inner) = report;
     }
 
     /// How the members' clocks compare.
-    fn clocks(&self) -> ClockReport {
+    pub fn clocks(&self) -> ClockReport {
         self.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The counters of the links to a site.
-    fn site_traffic(&self, site: &str) -> Arc<SiteTraffic> {
+    pub fn site_traffic(&self, site: &str) -> Arc<SiteTraffic> {
         let mut all = self.site_traffic.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(all.entry(site.to_owned()).or_default())
     }
 
     /// Publishes how far the other sites are behind a shard.
-    fn set_site_lags(&self, shard: ShardId, lags: SiteLags) {
+    pub fn set_site_lags(&self, shard: ShardId, lags: SiteLags) {
         self.site_lags.lock().unwrap_or_else(PoisonError::into_inner).insert(shard, lags);
     }
 
     /// Publishes a shard's flushes, and returns those that it had before.
-    fn set_flushes(&self, shard: ShardId, flushes: Vec<FlushStatus>) -> Vec<FlushStatus> {
+    pub fn set_flushes(&self, shard: ShardId, flushes: Vec<FlushStatus>) -> Vec<FlushStatus> {
         let mut all = self.flushes.lock().unwrap_or_else(PoisonError::into_inner);
         all.insert(shard, flushes).unwrap_or_default()
     }
 
     /// Publishes how many log lines the process has dropped.
-    fn set_log_lines_dropped(&self, count: u64) {
+    pub fn set_log_lines_dropped(&self, count: u64) {
         self.log_lines_dropped.store(count, Ordering::Relaxed);
     }
 
     /// The hints that this node stores, and those it has delivered since startup.
-    fn hints(&self) -> HintsHeld {
+    pub fn hints(&self) -> HintsHeld {
         let [hints, bytes, delivered, per_s] =
             self.hints.each_ref().map(|gauge| gauge.load(Ordering::Relaxed));
         HintsHeld { hints, bytes, delivered, per_s }
     }
 
     /// Counts a client connection.
-    fn add_connection(&self) {
+    pub fn add_connection(&self) {
         self.connections.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn add_connection_refused(&self) {
+    pub fn add_connection_refused(&self) {
         self.connections_refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn add_evicted_keys(&self, count: u64) {
+    pub fn add_evicted_keys(&self, count: u64) {
         self.evicted_keys.fetch_add(count, Ordering::Relaxed);
     }
 
-    fn evicted_keys(&self) -> u64 {
+    pub fn evicted_keys(&self) -> u64 {
         self.evicted_keys.load(Ordering::Relaxed)
     }
 
     /// The value of the gauge with this name.
-    fn figure(&self, name: &str) -> u64 {
+    pub fn figure(&self, name: &str) -> u64 {
         self.figures().find(|(other, _)| *other == name).map_or(0, |(_, figure)| figure)
     }
 }

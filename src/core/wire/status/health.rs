@@ -5,14 +5,18 @@
 
 use super::failures::{Failure, slow_clock};
 use super::outages::{LOG_HAS_STOPPED, outages};
+use super::protocols;
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
-use crate::cluster::{Layout, LayoutSitesExt, Phase, SiteId, View, ViewExt};
+use crate::cluster::{Layout, Phase, SiteId, View};
 use crate::ordering::OrderBy;
 use crate::wire::{Condition, Gauges};
 
 /// The most nodes that the summary names.
 const NAMES_MAX: usize = 3;
+/// Why a node in [`Phase::Upgrading`] is not ready.
+const UPGRADE_WAITS: &str =
+    "the upgrade of the stored layout waits for a majority of nodes that run this release";
 
 /// One node's judgement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,12 +40,17 @@ impl Readiness {
             let failure = Failure::of_node("this node belongs to another cluster");
             return Self { summary: format!("{remedy}."), ..Self::failing(failure, None, None) };
         }
+        let mismatch = protocols::clauses(view, gauges).pop().map(|(_, clause)| clause);
+        if matches!(view.phase, Phase::Upgrading(_)) {
+            let failure = Failure::of_node(UPGRADE_WAITS);
+            return Self::failing(failure, absent_members(view), mismatch);
+        }
         let Some(layout) = view.layout.as_deref().filter(|_| view.phase == Phase::Member) else {
             let failure = Failure::of_node("this node is not a member of a cluster");
-            return Self::failing(failure, None, None);
+            return Self::failing(failure, None, mismatch);
         };
         let absent = absent_members(view);
-        let worst = ring.and_then(waiting_restore);
+        let worst = mismatch.or_else(|| waiting_restore(ring?));
         let worst = worst.or_else(|| ailments(view, gauges).next().map(|(_, sentence)| sentence));
         let worst = worst.or_else(|| slow_clock(view, gauges)).or_else(|| late_rollback(ring?));
         let worst = worst.or_else(|| undecided_change(ring?));
@@ -153,16 +162,20 @@ pub(in crate::wire) fn ailments(
     };
     Condition::ALL.into_iter().filter_map(move |condition| {
         let affected = members.iter().filter(|(_, conditions)| conditions.has(condition));
-        let mut names: Vec<&str> = affected.filter_map(|(node, _)| name(node)).collect();
-        names.order_by(Ord::cmp);
-        let place = match names.split_last()? {
-            (only, []) => format!("node {only}"),
-            (last, others) if names.len() <= NAMES_MAX => {
-                format!("nodes {} and {last}", others.join(", "))
-            }
-            _ => format!("{} nodes", names.len()),
-        };
+        let place = name_nodes(affected.filter_map(|(node, _)| name(node)).collect())?;
         Some((condition, condition.describe(&place)))
+    })
+}
+
+/// "node n1", "nodes n1 and n2" or "5 nodes"; `None` without any name.
+pub(super) fn name_nodes(mut names: Vec<&str>) -> Option<String> {
+    names.order_by(Ord::cmp);
+    Some(match names.split_last()? {
+        (only, []) => format!("node {only}"),
+        (last, others) if names.len() <= NAMES_MAX => {
+            format!("nodes {} and {last}", others.join(", "))
+        }
+        _ => format!("{} nodes", names.len()),
     })
 }
 
@@ -219,9 +232,10 @@ mod tests {
     use super::*;
     use crate::causality::Actor;
     use crate::cluster::ring::MemberStatus;
-    use crate::cluster::{ClusterId, Health, Member, Recall, Role};
+    use crate::cluster::{ClusterId, Health, Member, Role, RollbackStatus};
     use crate::hash::PartitionId;
-    use crate::wire::{Conditions, GaugesExt};
+    use crate::time::Mono;
+    use crate::wire::{Conditions, ProtocolMismatch};
 
     /// The view of n1 in a healthy cluster, in which every node has all four partitions.
     fn view_of(count: u8) -> View {
@@ -244,7 +258,7 @@ mod tests {
             name: String::from("n1"),
             actor: Some(Actor::new(node(1).tag(), 2)),
             phase: Phase::Member,
-            recall: Recall::Whole,
+            recall: RollbackStatus::Whole,
             settled_at: None,
             layout: Some(Arc::new(Layout::bootstrap(ClusterId([7; 16]), 4, count, roles))),
             members: (2..=count).map(|it| (node(it), member(it))).collect(),
@@ -290,6 +304,29 @@ mod tests {
         assert_eq!(verdict(&[(1, LogStalled)]), ("unavailable", true));
         let summary = judge(&[(1, DiskFull), (2, DiskFull)], None).summary;
         assert!(summary.contains("with room; the disk is full on nodes n1 and n2"), "{summary}");
+    }
+
+    #[test]
+    fn a_member_with_another_protocol_is_named_while_it_keeps_refusing() {
+        let (mut view, gauges) = (view_of(3), Gauges::default());
+        let addr = String::from("its new address");
+        let mismatch = ProtocolMismatch { addr, node: Some(node(3)), protocol: 6, at: Mono(0) };
+        gauges.add_protocol_mismatch(mismatch);
+        assert_eq!(Readiness::of(&view, &gauges, None).state(), "healthy", "n3 is linked again");
+        view.members.get_mut(&node(3)).unwrap().reachable = false;
+        let summary = Readiness::of(&view, &gauges, None).summary;
+        assert!(summary.contains("node n3 speaks peer protocol 6, and this node"), "{summary}");
+        let notes = protocols::notes(&view, &gauges).concat();
+        assert!(notes.contains("restart every node that speaks protocol 6"), "{notes}");
+        gauges.expire_protocol_mismatches(Mono(0).plus_ms(ProtocolMismatch::SHOWN_MS));
+        assert_eq!(protocols::of_member(&view, &gauges, node(3)), None);
+    }
+
+    #[test]
+    fn a_node_that_upgrades_its_layout_says_what_it_waits_for() {
+        let view = View { phase: Phase::Upgrading(String::new()), layout: None, ..view_of(3) };
+        let obstacle = Readiness::of(&view, &Gauges::default(), None).obstacle;
+        assert_eq!(obstacle.as_deref(), Some(UPGRADE_WAITS));
     }
 
     #[test]

@@ -7,5 +7,6 @@ pub(super) mod fsyncs;
 pub(super) mod gauges;
 pub(super) mod health;
 pub(super) mod outages;
+pub(super) mod protocols;
 pub(super) mod replication;
 pub(super) mod sites;

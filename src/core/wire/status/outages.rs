@@ -1,7 +1,7 @@
 //! What has stopped in a cluster with sites, and what a single failure would stop.
 
 use super::health::{partitions_without_majority, short_partitions};
-use crate::cluster::{Layout, LayoutSitesExt, SiteId, View};
+use crate::cluster::{Layout, SiteId, View};
 use crate::wire::{Condition, Conditions, Gauges};
 
 pub(super) const LOG_HAS_STOPPED: &str =

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::api::{Mode, Replication};
 use crate::causality::NodeId;
-use crate::wire::{Facts, GaugesExt};
+use crate::wire::Facts;
 
 /// The role of every node of a masterless cluster.
 const PEER: &str = "peer";

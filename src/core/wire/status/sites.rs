@@ -11,9 +11,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::{LayoutSitesExt, View};
+use crate::cluster::View;
 use crate::time::Mono;
-use crate::wire::{Gauges, GaugesExt};
+use crate::wire::Gauges;
 
 /// The bytes that all links to one site have sent since startup.
 #[derive(Debug, Default)]

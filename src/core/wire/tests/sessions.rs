@@ -14,7 +14,7 @@ fn world() -> World {
         epoch: 1,
         previous: [0; 32],
         cluster: ClusterId([7; 16]),
-        feature_level: 1,
+        feature_level: crate::cluster::LEVEL_MAX,
         extension: crate::cluster::Extension::default(),
         buckets: crate::api::Buckets::default(),
         partitions: 4,

@@ -5,8 +5,8 @@
 use super::lines::keys_of;
 use crate::api::size::Size;
 use crate::api::transaction::Notice;
-use crate::api::{Capability, Command, Consistency, Op, Request};
-use crate::cluster::{Layout, LayoutExt, View};
+use crate::api::{Command, Consistency, Op, Request};
+use crate::cluster::{Layout, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LIGHT_COMMANDS_MAX, START_WAIT_MS_MAX};
 use crate::shard::is_spanning_script;
@@ -158,9 +158,7 @@ fn spans(op: &Op, first: &Key, layout: &Layout) -> bool {
     } else {
         matches!(op, Op::Batch { .. }) && layout.is_linearizable(first.bucket) && is_spread()
     };
-    has_several
-        && layout.supports(Capability::SpanningTransactions)
-        && !layout.is_convergent(first.bucket)
+    has_several && !layout.is_convergent(first.bucket)
 }
 
 /// A linearizable bucket is left out, because its runs are sized by the window of other scripts.

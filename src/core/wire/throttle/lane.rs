@@ -349,6 +349,7 @@ impl Load {
 fn is_timeout(reply: &Reply) -> bool {
     matches!(
         reply,
-        Reply::Fault(Fault::TimedOut | Fault::Unavailable { .. } | Fault::OutcomeUnknown { .. })
+        Reply::Fault(fault) if fault.is_unavailable()
+            || matches!(fault, Fault::TimedOut | Fault::OutcomeUnknown { .. })
     )
 }

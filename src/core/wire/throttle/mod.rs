@@ -25,7 +25,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::api::{Fault, Op, Reply};
 use crate::hash::Token;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::ShardId;
 use crate::time::{Mono, Now};
 pub use demand::Demand;
@@ -145,7 +145,7 @@ impl Throttle {
     /// Decides whether a sender may start a request. One without a demand always may.
     #[inline(always)]
     pub fn ask(&mut self, sender: u64, demand: Option<Demand>, op: &Op, now: Mono) -> Verdict {
-        let Some(demand) = demand.filter(|_| !planted(ExtraBug::AdmissionUnlimited)) else {
+        let Some(demand) = demand.filter(|_| !planted(Bug::AdmissionUnlimited)) else {
             return Verdict::Start(Permit::NONE);
         };
         if self.waiting.contains(&sender) {

@@ -6,14 +6,14 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::api::Command;
-use crate::cluster::{Phase, Recall, View};
+use crate::cluster::{Phase, RollbackStatus, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{START_WAIT_MS_MAX, STARTED_BYTES_MAX};
 use crate::wire::Connection;
 use crate::wire::testing::{ME, VALUE_BYTES_MAX};
 
 fn demand_of(command: &str) -> Option<Demand> {
-    let (name, phase, recall) = (String::new(), Phase::Member, Recall::Whole);
+    let (name, phase, recall) = (String::new(), Phase::Member, RollbackStatus::Whole);
     let members = BTreeMap::new();
     let view =
         View { me: ME, name, actor: None, phase, recall, layout: None, settled_at: None, members };

@@ -19,7 +19,6 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Duration, sleep, timeout};
 
 use super::socket::ClientSocket;
-use crate::log_target::log;
 use crate::shared::Shared;
 use crate::threads::shard::Shell;
 
@@ -56,9 +55,9 @@ pub(super) async fn serve(shell: Rc<Shell>, address: ClientAddress) {
     let client = addrs.map(|(remote, _)| remote.to_string()).unwrap_or_default();
     let mut transfer = Transfer { shell, address, has_begun: false };
     match transfer.run(&shared).await {
-        Ok(()) => log!(INFO, node = %shared.name, %client, "sent an RDB file"),
+        Ok(()) => tracing::info!(node = %shared.name, %client, "sent an RDB file"),
         Err(why) => {
-            log!(WARN, node = %shared.name, %client, "did not send an RDB file: {why}");
+            tracing::warn!(node = %shared.name, %client, "did not send an RDB file: {why}");
             if !transfer.has_begun {
                 let line = format!("-ERR {}\r\n", why.replace(['\r', '\n'], " "));
                 let _ = transfer.send(line.as_bytes()).await;

@@ -19,7 +19,7 @@
 //! An id is limited to fit a proxy's usual 8 KiB of headers. It is the cursor if that fits, and
 //! otherwise a summary of it, which is also accepted as `cursor`. A summary differs in these ways:
 //!
-//! * To resume, it needs a replica of every partition, and a node newer than release 0.1.2.
+//! * To resume, it needs a replica of every partition.
 //! * If the replica that served a partition has restarted or is down, the partition is reset if it
 //!   or one of a few neighbours has been written since. With more than 4,096 partitions or about
 //!   150 shards in the cluster, that holds at every reconnection.

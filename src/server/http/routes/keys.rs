@@ -15,7 +15,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::api::collection::Kind;
 use peerage_core::api::{Fault, Role, TTL_WORDS};
 use peerage_core::causality::is_same_version;
 use percent_encoding::percent_decode_str;

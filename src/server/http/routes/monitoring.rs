@@ -8,8 +8,8 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use peerage_core::api::{Fault, Role};
 use peerage_core::cluster::ring::Status;
-use peerage_core::cluster::{RollbackStatus, View, ViewExt};
-use peerage_core::wire::{Condition, GaugesExt, Readiness};
+use peerage_core::cluster::{Phase, RollbackStatus, View};
+use peerage_core::wire::{Condition, Readiness};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -60,7 +60,8 @@ pub(super) async fn ready(
     let ring = app.ring_status().await?;
     let shared = &app.backend()?.shared;
     let view = shared.view.borrow().clone();
-    let code = if view.layout.is_some() { "unavailable" } else { "no_cluster" };
+    let has_cluster = view.layout.is_some() || matches!(view.phase, Phase::Upgrading(_));
+    let code = if has_cluster { "unavailable" } else { "no_cluster" };
     let readiness = Readiness::of(&view, &shared.stats.gauges, ring.as_ref());
     let obstacle =
         if options.strict == Some(true) { readiness.failure } else { readiness.obstacle };

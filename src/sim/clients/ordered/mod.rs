@@ -178,7 +178,7 @@ impl OrderedClient {
             call: Call { began_us: io.env.now_us, ended: None, steps },
             order,
             id,
-            attempts_left: id.map_or(0, |_| io.env.options.tries - 1),
+            attempts_left: id.map_or(0, |_| io.env.options.attempts - 1),
             place: io.node(client).unwrap_or(0),
             is_open: false,
             purpose: Purpose::Work,
@@ -247,7 +247,7 @@ impl OrderedClient {
         let running = self.running.as_mut()?;
         let is_work = running.purpose == Purpose::Work;
         running.is_open |= fate == Fate::Open && is_work;
-        let is_first = running.attempts_left + 1 == io.env.options.tries;
+        let is_first = running.attempts_left + 1 == io.env.options.attempts;
         if is_first && fate == Fate::Acknowledged && pace::skips_repeats(io.env, client) {
             (running.attempts_left, running.id) = (0, None);
         }

@@ -15,8 +15,8 @@ use crate::scenario::{Context, Request};
 impl Workload<'_> {
     /// The next operation of a random client, if it is to be on an ordered key.
     pub(crate) fn draw_ordered(&mut self) -> Option<(Request, Consistency)> {
-        let has_primary = self.options.log.mode == Mode::PrimarySecondary;
-        let share = self.options.log.conditional;
+        let has_primary = self.options.mode == Mode::PrimarySecondary;
+        let share = self.options.conditional;
         if !has_primary && (share == 0 || self.draw_below(100) >= share) {
             return None;
         }

@@ -1,8 +1,7 @@
 //! The client that turns search on and then searches, through every node and at every level.
 
+use peerage_core::api::Consistency;
 use peerage_core::api::search::IndexKind;
-use peerage_core::api::{Capability, Consistency};
-use peerage_core::cluster::{ExtensionExt, LayoutExt};
 use peerage_core::hash::{BucketId, Key};
 use rand::RngExt as _;
 
@@ -49,11 +48,7 @@ impl Searcher {
                 let language = ["none", "english"][rng.random_range(0..2)];
                 let set = r#""cmd":"BUCKET_SET","bucket":"default","search":"semantic""#;
                 // Plain values are searched whatever is chosen, but the index is built again.
-                let has_fields = io.hosts[place]
-                    .layout()
-                    .is_some_and(|it| it.supports(Capability::SearchFields));
-                let chosen =
-                    if has_fields && rng.random() { r#","search_fields":"n""# } else { "" };
+                let chosen = if rng.random() { r#","search_fields":"n""# } else { "" };
                 return probe.send(
                     io,
                     clients,

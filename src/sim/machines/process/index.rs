@@ -4,7 +4,7 @@
 use peerage_core::search::naive::{NaiveIndex, embed};
 use peerage_core::search::protocol::IndexAnswer;
 use peerage_core::search::{Checkpoint, Inbox, Indexer, Job, Outgoing};
-use peerage_core::shard::{Message, SearchMessage, SearchMessageExt};
+use peerage_core::shard::{Message, SearchMessage};
 use peerage_core::time::Mono;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};

@@ -16,10 +16,10 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::{Bytes, BytesMut};
 use peerage_core::causality::{NodeId, PartitionClock};
-use peerage_core::cluster::message::{Ballot, CODE_STARTING, Extent};
+use peerage_core::cluster::message::CODE_STARTING;
 use peerage_core::cluster::ring::Command;
 use peerage_core::cluster::{
-    self, Cluster, ClusterCheck, ClusterExt, Hello, Recall, Settings, View,
+    self, Ballot, Cluster, ClusterCheck, Hello, RollbackStatus, Settings, View, WalPosition,
 };
 use peerage_core::config::Config;
 use peerage_core::hash::{Key, PartitionId, Token};
@@ -31,14 +31,14 @@ use peerage_core::shard::{
     ShardStatus, SyncConfig, Ticket,
 };
 use peerage_core::store::{
-    CorruptionExt, Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
+    Corruption, DiskDone, DiskError, DiskOp, Event, IoId, ReadId, ReadRequest, WalConfig,
 };
 use peerage_core::time::{Mono, Now};
 use peerage_core::turn::{HeldBack, Turn, Worker, WorkerCheck};
 use peerage_core::wire::peer::{self, Frame, Greeting, Link};
 use peerage_core::wire::{
-    Admitted, Connection, ControlAnswer, ControlRequest, Facts, Gauges, GaugesExt, Overdrafts,
-    Permit, Pipeline, RequestSlot, Throttle,
+    Admitted, Connection, ControlAnswer, ControlRequest, Facts, Gauges, Overdrafts, Permit,
+    Pipeline, RequestSlot, Throttle,
 };
 
 use super::cpu;
@@ -59,7 +59,7 @@ pub(crate) const CORRUPT_PROMISES: &str = "what this node promised its cluster i
 pub(crate) struct Setup {
     pub(crate) restored: Option<cluster::Restored>,
     pub(crate) settings: Settings,
-    pub(crate) log: LogConfig,
+    pub(crate) log: WalConfig,
     pub(crate) shards: u16,
     pub(crate) seed: u64,
     pub(crate) sync: SyncConfig,
@@ -101,7 +101,7 @@ pub(crate) enum Effect {
     /// Every put of a shard up to here is durable.
     Durable(u16, Seq),
     /// Recovery found this corruption and these clocks.
-    Recovered(Box<Damage>, BTreeMap<PartitionId, PartitionClock>),
+    Recovered(Box<Corruption>, BTreeMap<PartitionId, PartitionClock>),
     /// Peers told the node that its disk was rolled back, so its clocks are void.
     RolledBack,
     /// The content check has repaired a key.
@@ -346,7 +346,7 @@ impl Process {
             self.log.hand(ShardId(shard), batch);
         }
         out.extend(turn.reads.drain(..).map(|read| Effect::Read(shard, read)));
-        running.send(shard, &mut turn.messages, out);
+        running.send(&mut turn.messages, out);
         running.deliver_published(shard, out);
         for (ticket, reply) in turn.replies.drain(..) {
             running.on_reply(now, ticket, reply, &self.setup, out);
@@ -476,11 +476,6 @@ impl Process {
         lanes.map(|lane| u64::from(lane.worker.shard().ring_epoch())).sum()
     }
 
-    /// The lowest feature level of any shard, once all have a layout.
-    pub(crate) fn feature_level(&self) -> Option<u32> {
-        self.running.as_ref()?.lanes.iter().map(|lane| lane.worker.shard().feature_level()).min()?
-    }
-
     /// The lowest ring epoch of any shard.
     pub(crate) fn oldest_ring_epoch(&self) -> u32 {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);
@@ -529,7 +524,7 @@ impl Process {
                 self.drive(now, out);
                 true
             }
-            Ok(Some(Frame::Shard(message))) => running.deliver(from, message.into(), out),
+            Ok(Some(Frame::Shard(message))) => running.deliver(from, message, out),
             Ok(Some(Frame::Hello(_) | Frame::HelloAck(_) | Frame::Refusal(_)) | None) | Err(_) => {
                 false
             }
@@ -617,8 +612,10 @@ impl Process {
     }
 
     /// The largest extent of `node`'s disk that this node has durably recorded.
-    pub(crate) fn remembers(&self, node: NodeId) -> Extent {
-        self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.remembers(node))
+    pub(crate) fn remembers(&self, node: NodeId) -> WalPosition {
+        self.running
+            .as_ref()
+            .map_or_else(WalPosition::default, |it| it.cluster.peer_wal_position(node))
     }
 
     /// The mark that the data directory must have now.
@@ -627,8 +624,8 @@ impl Process {
     }
 
     /// The extent of this node's disk: how much it holds.
-    pub(crate) fn extent(&self) -> Extent {
-        self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.extent())
+    pub(crate) fn extent(&self) -> WalPosition {
+        self.running.as_ref().map_or_else(WalPosition::default, |it| it.cluster.wal_position())
     }
 
     #[cfg(test)]
@@ -854,7 +851,7 @@ impl Running {
             if let cluster::Phase::Refused(text) = &view.phase {
                 out.push(Effect::Ended(text.clone()));
             }
-            let has_lost = |view: &Arc<View>| matches!(view.recall, Recall::Lost { .. });
+            let has_lost = |view: &Arc<View>| matches!(view.recall, RollbackStatus::Lost { .. });
             if has_lost(&view) && !self.view.as_ref().is_some_and(has_lost) {
                 out.push(Effect::RolledBack);
             }
@@ -896,9 +893,8 @@ impl Running {
     }
 
     /// Sends the messages of a shard's turn.
-    fn send(&mut self, shard: u16, messages: &mut Vec<(NodeId, Message)>, out: &mut Vec<Effect>) {
-        let level = self.lanes[usize::from(shard)].worker.shard().feature_level();
-        let mut bundler = peer::Bundler::new(level);
+    fn send(&mut self, messages: &mut Vec<(NodeId, Message)>, out: &mut Vec<Effect>) {
+        let mut bundler = peer::Bundler::new();
         for (to, message) in messages.drain(..) {
             if to != self.me && bundler.takes(&message) {
                 self.rounds.note(&message);
@@ -917,10 +913,10 @@ impl Running {
             self.deliver(to, message, out);
         } else {
             self.rounds.note(&message);
-            let frame = Frame::Shard(message.into());
+            let frame = Frame::Shard(message);
             let bytes = encode(&frame, &mut self.frame);
             if let Frame::Shard(message) = frame {
-                let statements = self.questions.statements(to, message.into());
+                let statements = self.questions.statements(to, message);
                 out.extend(statements.into_iter().map(|details| Effect::States(Box::new(details))));
             }
             out.push(Effect::Send(to, bytes));
@@ -932,7 +928,7 @@ impl Running {
         let shards = u16::try_from(self.lanes.len()).expect("a node has at most 64 shards");
         let shard = match message.route() {
             Route::Partition(partition) => partition.0 % shards,
-            Route::Shard(shard) => shard.0,
+            Route::Shard(shard) => shard.0 % shards,
         };
         let Some(lane) = self.lanes.get_mut(usize::from(shard)) else { return false };
         self.rounds.note(&message);

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use peerage_core::api::Reply;
-use peerage_core::causality::{ActorExt, Dot, NodeId, Object, PartitionClock};
+use peerage_core::causality::{Dot, NodeId, Object, PartitionClock};
 use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::Message;
 use peerage_core::shard::message::{
     CallId, Nack, Payload, ReadAnswer, Relay, ReplicaItem, RingMessage,
 };
-use peerage_core::shard::{Message, RelayExt};
 
 /// Maximum number of tracked requests; beyond it, unanswered ones are evicted.
 const QUESTIONS_MAX: usize = 4_096;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use peerage_core::cluster::message::Ballot;
+use peerage_core::cluster::Ballot;
 
 use crate::scenario::Place;
 

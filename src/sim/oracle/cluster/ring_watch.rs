@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{Layout, LayoutRingExt, LayoutSitesExt};
+use peerage_core::cluster::Layout;
 use peerage_core::hash::PartitionId;
 
 use crate::machines::Hosts;

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use peerage_core::bounds::Bound;
-use peerage_core::causality::{ActorExt, Dot, Entry, EntryExt, Object};
+use peerage_core::causality::{Dot, Entry, Object};
 use peerage_core::hash::{Key, PartitionId};
 
 use super::dots::Dots;
@@ -68,8 +68,8 @@ impl History {
     /// Records an object that a replica has put, with any retry markers.
     pub(crate) fn put(&mut self, key: &Key, object: &Object) {
         let Some(facts) = self.keys.get_mut(key) else { return };
-        facts.was_crowded |= object.ctx.notes().count() >= Bound::RetryMarkers.count();
-        object.ctx.notes().for_each(|note| facts.notes.raise_to(note));
+        facts.was_crowded |= object.ctx.retry_markers().count() >= Bound::RetryMarkers.count();
+        object.ctx.retry_markers().for_each(|note| facts.notes.raise_to(note));
         let is_new = |entry: &&Entry| !facts.entries.contains_key(&entry.dot);
         let new: Vec<&Entry> = object.entries.iter().filter(is_new).collect();
         facts.entries.extend(new.iter().map(|&entry| (entry.dot, entry.clone())));

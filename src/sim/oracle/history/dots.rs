@@ -7,31 +7,31 @@ use peerage_core::causality::Dot;
 
 /// A set of events.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Dots(Vec<Dot>);
+pub(crate) struct Dots(Vec<Dot>);
 
 impl Dots {
     /// Number of events.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
     /// Whether the set is empty.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether the set contains `dot`.
-    pub fn contains(&self, dot: &Dot) -> bool {
+    pub(crate) fn contains(&self, dot: &Dot) -> bool {
         self.0.binary_search(dot).is_ok()
     }
 
     /// The events in ascending order.
-    pub fn iter(&self) -> std::slice::Iter<'_, Dot> {
+    pub(crate) fn iter(&self) -> std::slice::Iter<'_, Dot> {
         self.0.iter()
     }
 
     /// The events that are not in `others`.
-    pub fn difference<'a>(&'a self, others: &'a Self) -> impl Iterator<Item = &'a Dot> {
+    pub(crate) fn difference<'a>(&'a self, others: &'a Self) -> impl Iterator<Item = &'a Dot> {
         let mut others = others.iter().peekable();
         self.iter().filter(move |dot| {
             while others.next_if(|other| other < dot).is_some() {}
@@ -40,14 +40,14 @@ impl Dots {
     }
 
     /// Adds an event.
-    pub fn insert(&mut self, dot: Dot) {
+    pub(crate) fn insert(&mut self, dot: Dot) {
         if let Err(index) = self.0.binary_search(&dot) {
             self.0.insert(index, dot);
         }
     }
 
     /// Set union. Nearly always, one of the two sets contains the other.
-    pub fn join(&mut self, others: &Self) {
+    pub(crate) fn join(&mut self, others: &Self) {
         let before = self.len();
         let new: Vec<Dot> = others.difference(self).copied().collect();
         self.0.extend(new);
@@ -58,7 +58,7 @@ impl Dots {
     }
 
     /// Keeps only the events for which `keeps` returns `true`.
-    pub fn retain(&mut self, keeps: impl FnMut(&Dot) -> bool) {
+    pub(crate) fn retain(&mut self, keeps: impl FnMut(&Dot) -> bool) {
         self.0.retain(keeps);
     }
 }

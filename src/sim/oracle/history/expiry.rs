@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use peerage_core::api::RequestId;
-use peerage_core::causality::{Dot, Entry, EntryExt};
+use peerage_core::causality::{Dot, Entry};
 use peerage_core::hash::{Key, PartitionId};
 
 use super::dots::Dots;
@@ -17,7 +17,7 @@ const E1: &str = "E1 no expired value is returned";
 
 impl History {
     /// Sets the time to the most advanced wall clock of any node, and expires values accordingly.
-    pub fn note_time(&mut self, unix_ms: u64) {
+    pub(crate) fn note_time(&mut self, unix_ms: u64) {
         self.unix_ms = unix_ms;
         self.highest_unix_ms = self.highest_unix_ms.max(unix_ms);
         while let Some(entry) = self.ends.first_entry().filter(|entry| *entry.key() <= unix_ms) {
@@ -132,7 +132,7 @@ impl History {
     /// Checks the values returned by a node whose clock read `unix_ms`. Each must come from an
     /// event that had not expired by that clock, and that was not superseded by an expiry change
     /// which the reader must have seen.
-    pub fn check_unexpired(
+    pub(crate) fn check_unexpired(
         &mut self,
         partition: PartitionId,
         key: &Key,

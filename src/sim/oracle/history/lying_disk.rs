@@ -1,8 +1,6 @@
 //! The events that faults have destroyed, and the violations that this excuses. Either a disk
 //! acknowledged the event without storing it, or its only copy was lost.
 
-use std::collections::BTreeSet;
-
 use peerage_core::causality::Dot;
 use peerage_core::hash::{Key, PartitionId};
 
@@ -38,13 +36,13 @@ impl History {
         self.lost_batch_logs.entry(first).or_insert(Cause::new(fault, self.now_us..=self.now_us));
     }
 
-    /// Records that a node found corruption, so its knowledge of superseded events is unreliable.
-    /// So is that of nodes with earlier corruption.
-    pub fn forgot(&mut self, place: Place) {
+    #[cfg(test)]
+    pub(crate) fn forgot(&mut self, place: Place) {
         self.forgot_after("corruption", place);
     }
 
-    /// [`History::forgot`] after a known fault. A repaired node knows the past of later events.
+    /// Records that a fault made a node's knowledge of superseded events unreliable, like that of
+    /// nodes with earlier faults. A repaired node knows the past of later events.
     pub(crate) fn forgot_after(&mut self, fault: &'static str, place: Place) {
         let cause = Cause::new(fault, self.now_us..=u64::MAX).at(place);
         self.forgetful.insert(place, cause);
@@ -106,9 +104,10 @@ impl History {
     }
 
     /// The number of keys with a violation that no node could have detected.
-    pub fn excused(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn excused(&self) -> usize {
         let excuses = self.excuses.iter().filter(|(reason, ..)| reason.is_of_lost_data());
-        let mut keys = BTreeSet::new();
+        let mut keys = std::collections::BTreeSet::new();
         keys.extend(excuses.map(|(_, key, _)| key));
         keys.len()
     }

@@ -13,7 +13,6 @@ mod dots;
 mod exemptions;
 mod expiry;
 mod forged;
-pub(crate) mod levels;
 mod lying_disk;
 mod previous;
 mod quorum_writes;
@@ -30,7 +29,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use peerage_core::api::RequestId;
-use peerage_core::causality::{Dot, Entry, EntryExt as _, VersionVector};
+use peerage_core::causality::{Dot, Entry, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::BATCH_LOG_BUCKET;
 
@@ -41,16 +40,16 @@ use causal_past::join_shown;
 use dots::Dots;
 use exemptions::FORFEIT;
 pub(crate) use reach::{Reach, Read};
-pub use scans::Scan;
-pub use sessions::Witnessed;
+pub(crate) use scans::Scan;
+pub(crate) use sessions::Witnessed;
 
 /// Identifies a client write; all attempts of a write share one id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct WriteId(pub u64);
+pub(crate) struct WriteId(pub u64);
 
 /// The outcome of a write, as reported to its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub(crate) enum Fate {
     /// No reply yet, or the outcome is unknown.
     Open,
     /// The write is durable on the requested number of replicas.
@@ -61,7 +60,7 @@ pub enum Fate {
 
 /// The causal context that a writer claimed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Claim {
+pub(crate) enum Claim {
     /// No context: everything that the coordinating replica held.
     Known,
     /// A context token: the values that the writer read, and everything that they superseded.
@@ -73,21 +72,21 @@ pub enum Claim {
 
 /// The causal knowledge of a client that has read some values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// Events that the client certainly saw: those of values that were written only once.
-    pub surely: Dots,
+    pub(crate) surely: Dots,
     /// Upper bound: those events, all copies of values that retries duplicated (the client saw one
     /// of each), and everything that they superseded.
-    pub at_most: Dots,
+    pub(crate) at_most: Dots,
 }
 
 /// A read that returned all siblings of a key.
 #[derive(Clone, Copy, Debug)]
-pub struct Reader {
+pub(crate) struct Reader {
     /// When the read began.
-    pub began_us: u64,
+    pub(crate) began_us: u64,
     /// Whether it was a quorum read.
-    pub majority: bool,
+    pub(crate) majority: bool,
 }
 
 /// A violation of an invariant.
@@ -105,7 +104,7 @@ pub struct Violation {
 
 /// All writes of a run.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     /// If set, the ids of the only invariants that still apply.
     pub(crate) checked_only: Option<&'static [&'static str]>,
     writes: BTreeMap<WriteId, Write>,
@@ -116,7 +115,7 @@ pub struct History {
     deferred: Vec<Violation>,
     pub(crate) rollbacks: super::rollbacks::Rollbacks,
     /// The current virtual time.
-    pub now_us: u64,
+    pub(crate) now_us: u64,
     /// Events that a disk acknowledged without storing, which no node could detect.
     unstored: BTreeMap<Event, Cause>,
     /// The batches whose logs a fault may have destroyed, by their first write.
@@ -137,8 +136,6 @@ pub struct History {
     /// Whether every replica set has one member, so that batches are isolated from the first read
     /// on.
     pub(crate) has_single_replicas: bool,
-    /// `None` if the cluster began at the newest feature level.
-    pub(crate) old_level: Option<levels::OldLevel>,
     /// Writes with a request id, under which they may be retried.
     named: BTreeMap<WriteId, RequestId>,
     /// Writes that only change an expiry, by request id, since their value does not identify them.
@@ -245,30 +242,30 @@ struct Minted {
 
 /// A new event, as created by the replica that coordinated its write.
 #[derive(Clone, Copy, Debug)]
-pub struct Mint<'a> {
+pub(crate) struct Mint<'a> {
     /// The coordinating node.
-    pub place: Place,
+    pub(crate) place: Place,
     /// The key's partition.
-    pub partition: PartitionId,
+    pub(crate) partition: PartitionId,
     /// The dot that identifies the event.
-    pub dot: Dot,
+    pub(crate) dot: Dot,
     /// The key written.
-    pub key: &'a Key,
+    pub(crate) key: &'a Key,
     /// The value written; `None` for a delete.
-    pub value: Option<&'a Bytes>,
+    pub(crate) value: Option<&'a Bytes>,
     /// Expiry time in milliseconds since the Unix epoch; 0 means never.
-    pub expiry_ms: u64,
+    pub(crate) expiry_ms: u64,
     /// The siblings that the event superseded.
-    pub replaced: &'a [Dot],
+    pub(crate) replaced: &'a [Dot],
     /// The request id, if the client sent one.
-    pub request: Option<RequestId>,
+    pub(crate) request: Option<RequestId>,
     /// The client write that it executes, if the value identifies one.
-    pub write: Option<WriteId>,
+    pub(crate) write: Option<WriteId>,
 }
 
 impl History {
     /// Records that a client is about to send a write.
-    pub fn begin(&mut self, id: WriteId, key: Key, claim: Claim, deletes: bool) {
+    pub(crate) fn begin(&mut self, id: WriteId, key: Key, claim: Claim, deletes: bool) {
         let facts = self.keys.entry(key.clone()).or_default();
         facts.writes.push(id);
         if deletes {
@@ -294,7 +291,7 @@ impl History {
     }
 
     /// Records that these writes form a batch that is isolated unless it is refused.
-    pub fn batch(&mut self, ids: &[WriteId]) {
+    pub(crate) fn batch(&mut self, ids: &[WriteId]) {
         for id in ids {
             if let Some(write) = self.writes.get_mut(id) {
                 write.batch = ids.to_vec();
@@ -303,7 +300,7 @@ impl History {
     }
 
     /// Records and checks a newly minted event.
-    pub fn minted(&mut self, mint: Mint<'_>) {
+    pub(crate) fn minted(&mut self, mint: Mint<'_>) {
         let mint = self.by_renewal(mint);
         let Mint { partition, dot, key, .. } = mint;
         self.check_once(&mint);
@@ -408,7 +405,7 @@ impl History {
     }
 
     /// Records that a disk has stored this event.
-    pub fn stored(&mut self, place: Place, partition: PartitionId, dot: Dot) {
+    pub(crate) fn stored(&mut self, place: Place, partition: PartitionId, dot: Dot) {
         if let Some(event) = self.events.get_mut(&(partition, dot)) {
             event.stored = true;
             event.holders.insert(place);
@@ -416,7 +413,7 @@ impl History {
     }
 
     /// Records that a disk has stored the value of this event.
-    pub fn copied(&mut self, place: Place, partition: PartitionId, dot: Dot) {
+    pub(crate) fn copied(&mut self, place: Place, partition: PartitionId, dot: Dot) {
         if let Some(event) = self.events.get_mut(&(partition, dot)) {
             event.copied.insert(place);
         }
@@ -435,7 +432,7 @@ impl History {
 
     /// Records the outcome reported to the client. `at_quorum` means that every later quorum read
     /// must see the write.
-    pub fn told(&mut self, id: WriteId, fate: Fate, at_us: u64, at_quorum: bool) {
+    pub(crate) fn told(&mut self, id: WriteId, fate: Fate, at_us: u64, at_quorum: bool) {
         if let Some(write) = self.writes.get_mut(&id) {
             write.fate = fate;
             let since_us = write.firm_since_us.unwrap_or(at_us);
@@ -444,7 +441,7 @@ impl History {
     }
 
     /// The causal knowledge of a client that has read these values of a key.
-    pub fn seen_by(&self, partition: PartitionId, key: &Key, values: &[Bytes]) -> Seen {
+    pub(crate) fn seen_by(&self, partition: PartitionId, key: &Key, values: &[Bytes]) -> Seen {
         let (mut seen, nothing) = (Seen::default(), Dots::default());
         let Some(facts) = self.keys.get(key) else { return seen };
         for copies in values.iter().filter_map(|value| facts.by_value.get(value)) {
@@ -481,7 +478,7 @@ impl History {
     /// Exactness of the siblings is checked only after convergence. A token names the values read
     /// but not those that they superseded, so a coordinator may keep the latter until it learns of
     /// that.
-    pub fn shown(
+    pub(crate) fn shown(
         &mut self,
         partition: PartitionId,
         key: &Key,
@@ -579,7 +576,7 @@ impl History {
 
     /// Checks a key's values after convergence. They must be exactly the surviving events that no
     /// other surviving event supersedes.
-    pub fn settled(&mut self, partition: PartitionId, key: &Key, values: &[Bytes]) {
+    pub(crate) fn settled(&mut self, partition: PartitionId, key: &Key, values: &[Bytes]) {
         let Some(facts) = self.keys.get(key) else { return };
         let known = self.known_of(partition, facts);
         let replacers = |dot: Dot| {
@@ -653,7 +650,7 @@ impl History {
 
     /// Checks batch atomicity, and describes the violation if only some of the writes are stored.
     /// If a disk acknowledged a part without storing it, the keys are excused instead.
-    pub fn partial_batch(&mut self, batch: &[WriteId]) -> Option<(Key, String)> {
+    pub(crate) fn partial_batch(&mut self, batch: &[WriteId]) -> Option<(Key, String)> {
         let stored = |id: &&WriteId| {
             self.writes.get(id).is_some_and(|write| {
                 let home = self.keys.get(&write.key).and_then(|facts| facts.home);
@@ -672,27 +669,27 @@ impl History {
     }
 
     /// Every key that clients wrote to.
-    pub fn keys(&self) -> impl Iterator<Item = &Key> + '_ {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> + '_ {
         self.keys.keys().filter(|key| key.bucket != BATCH_LOG_BUCKET)
     }
 
     /// Number of acknowledged writes.
-    pub fn acknowledged(&self) -> usize {
+    pub(crate) fn acknowledged(&self) -> usize {
         self.writes.values().filter(|write| write.fate == Fate::Acknowledged).count()
     }
 
     /// Number of keys that more than one write competed for.
-    pub fn contended(&self) -> usize {
+    pub(crate) fn contended(&self) -> usize {
         self.keys.values().filter(|facts| facts.dots.len() > 1).count()
     }
 
     /// The violations, in order of detection.
-    pub fn violations(&self) -> &[Violation] {
+    pub(crate) fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
     /// Records a violation that another oracle found.
-    pub fn violate(&mut self, invariant: &'static str, key: &Key, text: String) {
+    pub(crate) fn violate(&mut self, invariant: &'static str, key: &Key, text: String) {
         self.violate_write(invariant, key, self.now_us, text);
     }
 

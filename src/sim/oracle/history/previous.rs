@@ -9,7 +9,13 @@ impl History {
     /// Checks that `value`, which a write returned as its previous value, is in its causal past. A
     /// record does not say which delete it executes, so for a delete any delete's past will do.
     /// Returning no previous value is not checked, because that value may have expired.
-    pub fn replaced(&mut self, partition: PartitionId, key: &Key, id: WriteId, value: &Bytes) {
+    pub(crate) fn replaced(
+        &mut self,
+        partition: PartitionId,
+        key: &Key,
+        id: WriteId,
+        value: &Bytes,
+    ) {
         let (Some(facts), Some(write)) = (self.keys.get(key), self.writes.get(&id)) else { return };
         let events = write.dots.iter().filter_map(|dot| self.events.get(&(partition, *dot)));
         let is_delete = facts.deletes.contains(&id);

@@ -14,7 +14,7 @@ use super::{Facts, History, Reach, Read, Reader, WriteId};
 
 /// A full scan, as its client sees it.
 #[derive(Clone, Debug)]
-pub struct Scan {
+pub(crate) struct Scan {
     read: Read,
     /// How often each key was listed.
     listed: BTreeMap<Key, u32>,
@@ -22,7 +22,7 @@ pub struct Scan {
 
 impl Scan {
     /// A scan that begins at `began_us`.
-    pub fn new(began_us: u64, majority: bool) -> Self {
+    pub(crate) fn new(began_us: u64, majority: bool) -> Self {
         Self { read: Reader { began_us, majority }.into(), listed: BTreeMap::new() }
     }
 
@@ -32,19 +32,19 @@ impl Scan {
     }
 
     /// Records a key that a page lists.
-    pub fn push(&mut self, key: Key) {
+    pub(crate) fn push(&mut self, key: Key) {
         *self.listed.entry(key).or_default() += 1;
     }
 
     /// Every key that was listed.
-    pub fn keys(&self) -> BTreeSet<Key> {
+    pub(crate) fn keys(&self) -> BTreeSet<Key> {
         self.listed.keys().cloned().collect()
     }
 }
 
 impl History {
     /// Checks a completed scan.
-    pub fn check_scan(&mut self, scan: &Scan, home: impl Fn(&Key) -> PartitionId) {
+    pub(crate) fn check_scan(&mut self, scan: &Scan, home: impl Fn(&Key) -> PartitionId) {
         let mut found = Vec::new();
         for (key, times) in &scan.listed {
             if *times > 1 {

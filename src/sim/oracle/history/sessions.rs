@@ -14,7 +14,7 @@ const S1: &str = "S1 session reads are monotonic";
 
 /// The events of one key that a client's session has seen.
 #[derive(Clone, Debug, Default)]
-pub struct Witnessed {
+pub(crate) struct Witnessed {
     /// Events that the session wrote or read.
     seen: Dots,
     /// Events that the session has seen superseded, and when it last did.

@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use peerage_core::api::Cause;
-use peerage_core::causality::{Actor, ActorExt, Dot, NodeId, VersionVector};
+use peerage_core::causality::{Actor, Dot, NodeId, VersionVector};
 use peerage_core::hash::{Key, PartitionId, Token};
 #[cfg(test)]
 use peerage_core::shard::message::ReplicaItem;

@@ -104,7 +104,7 @@ mod tests {
     /// Three nodes that store the payload of `key` as a Value.
     fn world_with_a_value(key: Key) -> World {
         let mut options = Options::calm(3).without_draws();
-        options.log.extras.page_bytes = 24;
+        options.page_bytes = 24;
         let mut scenario = Scenario::of("a large value", options);
         scenario.clients = vec![String::from("c1")];
         let mut world = World::new(scenario, false);

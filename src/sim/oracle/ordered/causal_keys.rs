@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use peerage_core::causality::{ActorExt, Dot};
+use peerage_core::causality::Dot;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::message::ReplicaItem;
 use peerage_core::shard::{AcceptedEntry, Record};

@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use peerage_core::api::{CHUNK_BUCKET, STAGING_BUCKET};
-use peerage_core::causality::{ActorExt, Dot};
+use peerage_core::causality::Dot;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::{
     ACCEPTOR_BUCKET, AcceptedEntry, LEDGER_BUCKET, PAGE_BUCKET, RESULT_BUCKET, Record, UNDO_BUCKET,
@@ -35,8 +35,6 @@ pub(crate) use provisional::{void_forced_out_writes, void_lost_writes};
 
 pub(crate) const L1: &str = "L1 operations through the log are linearizable";
 const DAMAGED_VOTER: Reason = Reason::anomaly("a damaged replica voted behind a gap in its log");
-const REUSED_DOT: Reason =
-    Reason::anomaly("below feature level 3 a lost majority's dot was reused");
 
 /// The write that each value belongs to.
 type Values = BTreeMap<(Key, Bytes), WriteId>;
@@ -58,8 +56,6 @@ pub(crate) struct Ordered {
     decided: BTreeMap<Event, (Key, Option<Bytes>)>,
     /// The dots that have been reported for naming two writes.
     forked: BTreeSet<Event>,
-    /// The dots from before a forced removal that the layout could not record, and that removal.
-    unrecorded_loss: Option<(BTreeSet<Event>, Cause)>,
     /// The newest durable vote of each node in each log.
     last_votes: BTreeMap<(Place, PartitionId), Rc<AcceptedEntry>>,
     /// The dots of those votes at the time of a forced removal, and that removal.
@@ -100,13 +96,6 @@ impl Ordered {
             || request.keys().into_iter().any(|key| self.is_ordered(key))
     }
 
-    /// A majority is forced out at a feature level whose layouts have no field for that. A later
-    /// leader then cannot tell it from any other ring change, and continues the log.
-    pub(crate) fn note_unrecorded_loss(&mut self, now_us: u64) {
-        let cause = Cause::new("force_remove", now_us..=now_us);
-        self.unrecorded_loss = Some((self.decided.keys().copied().collect(), cause));
-    }
-
     /// Remembers the last vote of each node, which it may apply once the others are gone.
     pub(crate) fn note_forced_removal(&mut self, now_us: u64) {
         for (&(place, partition), slot) in &self.last_votes {
@@ -144,14 +133,9 @@ impl Ordered {
             let (first_key, first_value) = known.or_insert_with(|| (key.clone(), None));
             let first_value = value.map(|value| &*first_value.get_or_insert_with(|| value.clone()));
             if (first_key != key || first_value != value) && self.forked.insert((partition, dot)) {
-                let loss = self.unrecorded_loss.as_ref();
-                let cause = loss.filter(|it| it.0.contains(&(partition, dot))).map(|it| it.1);
-                if !history.excuse(REUSED_DOT, key, cause) {
-                    let node = put.0 + 1;
-                    let text =
-                        format!("n{node} stores another write as {dot} than was stored before");
-                    history.violate("L2 a dot of a log names one write", key, text);
-                }
+                let node = put.0 + 1;
+                let text = format!("n{node} stores another write as {dot} than was stored before");
+                history.violate("L2 a dot of a log names one write", key, text);
             }
         }
         let is_upload = key.bucket == STAGING_BUCKET;

@@ -8,7 +8,6 @@
 
 use std::rc::Rc;
 
-use peerage_core::causality::ActorExt;
 use peerage_core::shard::Record;
 
 use crate::machines::Hosts;

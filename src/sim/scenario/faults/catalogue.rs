@@ -8,8 +8,8 @@ use peerage_core::marks;
 use super::aim::BLOWS;
 use super::disk::Unsynced;
 use super::{
-    BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
-    RingStep, RotTarget,
+    Aim, BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault,
+    NodeFault, RingStep, RotTarget,
 };
 use crate::scenario::Place;
 
@@ -287,12 +287,6 @@ pub const CATALOGUE: &[Kind] = &[
         fields: &[NODE],
     },
     Kind {
-        name: "upgrade",
-        area: Area::Operator,
-        does: "a node is asked to raise the feature level, even if some members are unreachable",
-        fields: &[NODE],
-    },
-    Kind {
         name: "rot",
         area: Area::Disk,
         does: "flips a bit on disk (anywhere, in a record, in a key's newest record or its header, \
@@ -477,8 +471,8 @@ impl DiskFault {
                 let (of, how) = (Part::Word(of.name()), Part::Word(how.name()));
                 ("die_at_name", vec![of, Part::Number(after), how, Part::Time(back_us)])
             }
-            Self::Astray(BadWrite::Lost) => ("lost_write", Vec::new()),
-            Self::Astray(BadWrite::Misdirected) => ("misdirected_write", Vec::new()),
+            Self::BadWrite(BadWrite::Lost) => ("lost_write", Vec::new()),
+            Self::BadWrite(BadWrite::Misdirected) => ("misdirected_write", Vec::new()),
             Self::LoseFile => ("lost_file", Vec::new()),
             Self::Full { room, span_us } => {
                 ("disk_full", vec![Part::Number(room), Part::Time(span_us)])
@@ -501,8 +495,8 @@ impl DiskFault {
                 let (of, how) = (DirectoryOps::of(of)?, CrashKind::of(how)?);
                 Self::Death(Death { after: *after, of, how, back_us: *back_us })
             }
-            ("lost_write", []) => Self::Astray(BadWrite::Lost),
-            ("misdirected_write", []) => Self::Astray(BadWrite::Misdirected),
+            ("lost_write", []) => Self::BadWrite(BadWrite::Lost),
+            ("misdirected_write", []) => Self::BadWrite(BadWrite::Misdirected),
             ("lost_file", []) => Self::LoseFile,
             ("disk_full", [Part::Number(room), Part::Time(span_us)]) => {
                 Self::Full { room: *room, span_us: *span_us }
@@ -530,6 +524,15 @@ impl NodeFault {
             Self::Backup => ("backup", Vec::new()),
             Self::Restore => ("restore", Vec::new()),
             Self::Clone(of) => ("clone", vec![Part::Node(of)]),
+            Self::Aim(aim) => ("aim", aim.parts()),
+            Self::Stop => ("stop", Vec::new()),
+            Self::FullMemory(span_us) => ("memory_full", vec![Part::Time(span_us)]),
+            Self::Reload(memory, rate) => {
+                ("reload", vec![Part::Number(memory), Part::Number(rate)])
+            }
+            Self::RestoreWithFlag => ("restore_with_flag", Vec::new()),
+            Self::DiskStaysFull => ("disk_stays_full", Vec::new()),
+            Self::MemoryStaysFull => ("memory_stays_full", Vec::new()),
             Self::Ring(step) => step.parts(),
         }
     }
@@ -547,6 +550,13 @@ impl NodeFault {
             ("backup", []) => Self::Backup,
             ("restore", []) => Self::Restore,
             ("clone", [Part::Node(of)]) => Self::Clone(*of),
+            ("aim", parts) => Self::Aim(Aim::of_parts(parts)?),
+            ("stop", []) => Self::Stop,
+            ("memory_full", [Part::Time(span_us)]) => Self::FullMemory(*span_us),
+            ("reload", [Part::Number(memory), Part::Number(rate)]) => Self::Reload(*memory, *rate),
+            ("restore_with_flag", []) => Self::RestoreWithFlag,
+            ("disk_stays_full", []) => Self::DiskStaysFull,
+            ("memory_stays_full", []) => Self::MemoryStaysFull,
             (_, _) => Self::Ring(RingStep::of_parts(name, parts)?),
         })
     }

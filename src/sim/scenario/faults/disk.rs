@@ -10,7 +10,7 @@ pub enum DiskFault {
     /// The node goes down after a given number of directory operations.
     Death(Death),
     /// The next write is acknowledged, but lost or misdirected.
-    Astray(BadWrite),
+    BadWrite(BadWrite),
     /// A log segment is deleted.
     LoseFile,
     /// The disk is temporarily almost full.
@@ -96,7 +96,8 @@ pub enum RotTarget {
 /// The unsynced data that survives a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsynced {
-    /// A random subset of sectors, and directory operations as `DiskFaults::names_reorder` says.
+    /// A random subset of sectors, and directory operations as
+    /// `DiskFaults::reorder_directory_ops` says.
     Random,
     /// Nothing.
     None,

@@ -68,6 +68,20 @@ pub enum NodeFault {
     /// Runs the faulted node, at its own address, from a copy of this node's data directory. It
     /// lasts until the next fault or recovery, or until a node no longer reaches the original.
     Clone(Place),
+    /// The node stops gracefully, and stays a member.
+    Stop,
+    /// The node's memory is full for this many microseconds.
+    FullMemory(u64),
+    /// The node's disk has only its reserve left, until the joins of the run have completed.
+    DiskStaysFull,
+    /// The node's memory is full until then, or until it restarts during the workload.
+    MemoryStaysFull,
+    /// The running node gets this memory budget in MiB, and this repair rate in KiB a second.
+    Reload(u64, u64),
+    /// A fault waits for the node to reach a coverage point.
+    Aim(Aim),
+    /// The node's data directory is restored from its backup, and it starts with `--restored`.
+    RestoreWithFlag,
     /// A ring change.
     Ring(RingStep),
 }

@@ -37,7 +37,7 @@ mod tests {
         let (name, least, real) = (bound.name(), bound.least(), bound.real());
         let parse = |line: String| Scenario::from_toml(&format!("name = 'x'\n[bounds]\n{line}"));
         let scenario = parse(format!("{name} = {least}")).unwrap();
-        assert_eq!(scenario.options.log.extras.bounds.changed(), [(bound, least)]);
+        assert_eq!(scenario.options.bounds.changed(), [(bound, least)]);
         assert_eq!(Scenario::from_toml(&scenario.to_toml()).unwrap(), scenario);
         for (line, error) in [
             (format!("{name} = {}", real + 1), format!("must be {least} to {real}")),

@@ -22,6 +22,7 @@
 
 use peerage_core::api::{Consistency, Merge, is_bucket_name};
 use peerage_core::hash::DEFAULT_BUCKET;
+use peerage_core::hash::Key;
 use serde_json::json;
 
 use super::fields::{Fields, Parser, Value};
@@ -114,7 +115,7 @@ impl Cluster {
             parser.error(at, "`pin` cannot be combined with zones or a site's own `replicas`");
             return None;
         }
-        let pin = parser.read(at, Pin::new(key?, &places?))?;
+        let pin = Pin { key: Key::plain(key?.to_owned()), replicas: places? };
         parser.read(at, pin.check(options).map(|()| pin))
     }
 

@@ -36,7 +36,7 @@ use serde_json::json;
 use toml::de::DeValue;
 
 use super::fields::{Fields, Parser, Value};
-use super::literals::{self, TIME_US_MAX};
+use super::literals::TIME_US_MAX;
 use super::steps::{self, Reader};
 use super::typed;
 use crate::scenario::keyspace::bucket_of;
@@ -228,7 +228,7 @@ fn check(words: &Words) -> Result<(), String> {
         None => {
             let lower = name.to_lowercase();
             let mut served = commands::TABLE.iter().filter(|it| it.is_served());
-            let near = served.find(|it| literals::distance(&lower, it.name) == 1);
+            let near = served.find(|it| strsim::levenshtein(&lower, it.name) == 1);
             near.map_or(Ok(()), |it| {
                 Err(format!(
                     "{name} is not a known command; did you mean {}? To send it anyway, add \

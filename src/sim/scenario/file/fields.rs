@@ -33,8 +33,6 @@ pub(super) struct Fields<'t> {
     pub(super) at: usize,
     pub(super) table: &'t DeTable<'t>,
     known: Vec<&'static str>,
-    /// Older names that are accepted, but never suggested.
-    aliases: Vec<&'static str>,
 }
 
 impl<'t> Parser<'t> {
@@ -177,7 +175,7 @@ impl<'t> Parser<'t> {
 
 impl<'t> Fields<'t> {
     pub(super) fn new(what: impl Into<String>, at: usize, table: &'t DeTable<'t>) -> Self {
-        Self { what: what.into(), at, table, known: Vec::new(), aliases: Vec::new() }
+        Self { what: what.into(), at, table, known: Vec::new() }
     }
 
     /// Reads a value as a table.
@@ -198,22 +196,6 @@ impl<'t> Fields<'t> {
         self.table.get(name)
     }
 
-    /// An optional field under `alias`, the older name of `name`.
-    pub(super) fn take_alias(
-        &mut self,
-        parser: &Parser<'t>,
-        alias: &'static str,
-        name: &str,
-    ) -> Option<&'t Value<'t>> {
-        self.aliases.push(alias);
-        let value = self.table.get(alias)?;
-        if self.table.contains_key(name) {
-            let text = format!("`{alias}` is an older name of `{name}`; give only one of them");
-            parser.error(value.span().start, text);
-        }
-        Some(value)
-    }
-
     /// A required field.
     pub(super) fn need(
         &mut self,
@@ -231,7 +213,7 @@ impl<'t> Fields<'t> {
     pub(super) fn end(self, parser: &Parser<'t>) {
         for key in self.table.keys().take_while(|_| parser.errors.borrow().len() < ERRORS_MAX) {
             let name: &str = key.get_ref();
-            if !self.known.contains(&name) && !self.aliases.contains(&name) {
+            if !self.known.contains(&name) {
                 let hint = literals::hint(name, &self.known);
                 parser.error(
                     key.span().start,

@@ -106,36 +106,43 @@ pub(super) fn probability_text(per_million: u32) -> String {
     if short.ends_with('.') { format!("{short}0") } else { String::from(short) }
 }
 
+/// Names that are refused, each with the name that its error suggests.
+const RENAMED: [(&str, &str); 16] = [
+    ("astray", "bad_write"),
+    ("astray_every", "bad_write_every"),
+    ("birth_crashes", "bootstrap_crashes"),
+    ("birth_trouble", "bootstrap_faults"),
+    ("bulks", "batch_percent"),
+    ("core_first", "majority_first"),
+    ("dots_named", "dot_log_entries"),
+    ("ends", "ttl_percent"),
+    ("forgeries", "forged_contexts"),
+    ("hasty", "batches_at_one"),
+    ("looks", "scans"),
+    ("moves_on", "sliding_keys"),
+    ("names_reorder", "reorder_directory_ops"),
+    ("regrets", "delete_after_read"),
+    ("roams", "switch_node"),
+    ("tries", "attempts"),
+];
+
 /// `; did you mean ...?` with the closest known word, or else a list of all of them.
 pub(super) fn hint(word: &str, known: &[&str]) -> String {
     const LISTED_MAX: usize = 150;
+    if let Some((_, new)) = RENAMED.iter().find(|(old, new)| *old == word && known.contains(new)) {
+        return format!("; did you mean `{new}`?");
+    }
     // No known word is near a longer one, and the distance takes quadratic time.
     let word = &word[..word.floor_char_boundary(100)];
-    let nearest = known.iter().min_by_key(|candidate| distance(word, candidate));
+    let nearest = known.iter().min_by_key(|candidate| strsim::levenshtein(word, candidate));
     match nearest {
-        Some(nearest) if distance(word, nearest) <= word.len().max(3) / 3 => {
+        Some(nearest) if strsim::levenshtein(word, nearest) <= word.len().max(3) / 3 => {
             format!("; did you mean `{nearest}`?")
         }
         Some(nearest) if known.len() > LISTED_MAX => format!("; the nearest is `{nearest}`"),
         Some(_) => format!("; expected one of {}", known.join(", ")),
         None => String::new(),
     }
-}
-
-/// The Levenshtein edit distance.
-pub(super) fn distance(one: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (index, letter) in one.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = index + 1;
-        for (column, wanted) in other.iter().enumerate() {
-            let change = diagonal + usize::from(letter != *wanted);
-            diagonal = row[column + 1];
-            row[column + 1] = change.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[other.len()]
 }
 
 /// Quotes a TOML string. JSON escapes are valid in TOML, which also requires DEL to be escaped.
@@ -172,6 +179,13 @@ mod tests {
             let told = time(text).expect_err(text);
             assert!(told.contains(expected), "{text}: {told}");
         }
+    }
+
+    #[test]
+    fn an_old_name_suggests_its_new_one_where_that_is_accepted() {
+        let known = ["stop_every", "bad_write_every"];
+        assert_eq!(hint("astray_every", &known), "; did you mean `bad_write_every`?");
+        assert!(!hint("tries", &known).contains("attempts"));
     }
 
     #[test]

@@ -27,7 +27,6 @@ use std::fmt;
 use toml::de::DeTable;
 
 use super::Scenario;
-use super::rehearsal::Rehearsal;
 use fields::Parser;
 
 /// Of a longer file only the first syntax error is reported, because all might not fit into memory.
@@ -42,19 +41,8 @@ pub struct ParseError {
     pub text: String,
 }
 
-impl Rehearsal {
-    /// Parses a scenario file, or returns all errors in line order.
-    pub fn from_toml(text: &str) -> Result<Self, Vec<ParseError>> {
-        let (mut rehearsal, first_need) = parse(text)?;
-        if first_need.is_some() {
-            rehearsal.use_redis()?;
-        }
-        Ok(rehearsal)
-    }
-}
-
-/// Also returns the first line that a [`Scenario`] cannot hold.
-fn parse(text: &str) -> Result<(Rehearsal, Option<usize>), Vec<ParseError>> {
+/// Also returns the first line that needs a run with Redis commands.
+fn parse(text: &str) -> Result<(Scenario, Option<usize>), Vec<ParseError>> {
     size::check(text).map_err(|error| vec![error])?;
     let (table, errors) = if text.len() <= RECOVERED_BYTES_MAX {
         DeTable::parse_recoverable(text)
@@ -70,7 +58,7 @@ fn parse(text: &str) -> Result<(Rehearsal, Option<usize>), Vec<ParseError>> {
         parser.error(at, error.message().replace('\n', ", "));
     }
     // Do not interpret text with syntax errors; the result would be guesswork.
-    let parsed = errors.is_empty().then(|| steps::rehearsal(table.get_ref(), &parser));
+    let parsed = errors.is_empty().then(|| steps::scenario(table.get_ref(), &parser));
     let found = parser.into_errors();
     parsed.filter(|_| found.is_empty()).ok_or(found)
 }
@@ -78,15 +66,15 @@ fn parse(text: &str) -> Result<(Rehearsal, Option<usize>), Vec<ParseError>> {
 impl Scenario {
     /// Parses a scenario, or returns all errors in line order.
     pub fn from_toml(text: &str) -> Result<Self, Vec<ParseError>> {
-        let (rehearsal, first_need) = parse(text)?;
-        let text = "only `peerage sim` runs Redis commands, buckets, zones, factors of sites, and \
-                    conditional writes of keys that do not begin with `log:` or `lin:`";
-        first_need.map_or(Ok(rehearsal.scenario), |line| {
-            Err(vec![ParseError { line, text: text.into() }])
-        })
+        let (mut scenario, first_need) = parse(text)?;
+        if first_need.is_some() {
+            scenario.use_redis()?;
+        }
+        Ok(scenario)
     }
 
-    /// Serialises the scenario. Keys and values must be text, as all random ones are.
+    /// Serialises a scenario that is no rehearsal. Keys and values must be text, as all random ones
+    /// are.
     pub fn to_toml(&self) -> String {
         write::scenario(self)
     }

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use peerage_core::api::Mode;
-use peerage_core::cluster::LEVEL_MAX;
 use peerage_core::limits;
 
 use super::fields::{Fields, Parser, Value};
@@ -71,12 +70,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     }),
     // `masterless`, or `primary-secondary`, which ignores `n` and `partitions` and prefers `n1` as
     // primary.
-    setting("cluster", "mode", ANY, |o| Slot::Mode(&mut o.log.mode)),
-    // The feature level at which the cluster begins; 0 is the newest. Unless a step or a fault
-    // upgrades it, that happens after the first round of final reads.
-    setting("cluster", "feature_level", (0, LEVEL_MAX as u64), |o| {
-        Slot::Byte(&mut o.log.extras.old_level)
-    }),
+    setting("cluster", "mode", ANY, |o| Slot::Mode(&mut o.mode)),
     // Shards per node.
     setting("cluster", "shards", (1, 3), |o| Slot::Short(&mut o.shards)),
     // The gossip interval, in whole milliseconds.
@@ -86,32 +80,30 @@ pub(super) const SETTINGS: &[Setting] = &[
     // The record cache of each node.
     setting("cluster", "cache_bytes", ANY, |o| Slot::Size(&mut o.cache_bytes)),
     // The size of the pages of collections; 0 is that of a real node.
-    setting("cluster", "page_bytes", (0, 65_536), |o| Slot::Size(&mut o.log.extras.page_bytes)),
+    setting("cluster", "page_bytes", (0, 65_536), |o| Slot::Size(&mut o.page_bytes)),
     // The size of each shard's journal for the change feed; 0 is that of a real node.
-    setting("cluster", "journal_bytes", (0, 65_536), |o| {
-        Slot::Size(&mut o.log.extras.journal_bytes)
-    }),
+    setting("cluster", "journal_bytes", (0, 65_536), |o| Slot::Size(&mut o.journal_bytes)),
     // The pause between the ranges of the content check; 0 disables it. With the check, the run
     // ends with a silent change of one copy of a value.
     setting("cluster", "content_check_pause", (0, 1_000_000), |o| {
-        Slot::Time(&mut o.log.extras.content_check_us)
+        Slot::Time(&mut o.content_check_us)
     }),
     // Entries in a node's dot log, which names the keys of recent writes for anti-entropy.
-    setting("cluster", "dot_log_entries", ANY, |o| Slot::Size(&mut o.dots_named)),
+    setting("cluster", "dot_log_entries", ANY, |o| Slot::Size(&mut o.dot_log_entries)),
     // Keys per step of a key-by-key comparison.
     setting("cluster", "range_keys", (1, limits::PAGE_KEYS_MAX as u64), |o| {
         Slot::Short(&mut o.range_keys)
     }),
     // Each node's rate limit for anti-entropy and transfers; 0 is that of a real node.
-    setting("cluster", "sync_bytes_per_s", ANY, |o| Slot::Long(&mut o.log.extras.sync_bytes_per_s)),
+    setting("cluster", "sync_bytes_per_s", ANY, |o| Slot::Long(&mut o.sync_bytes_per_s)),
     // Each node's space for hints.
     setting("cluster", "hint_bytes", ANY, |o| Slot::Long(&mut o.hint_bytes)),
     // The processor time that a shard spends on each request or message that it receives.
-    setting("cluster", "input_cost", COST, |o| Slot::Time(&mut o.log.extras.costs.input_us)),
+    setting("cluster", "input_cost", COST, |o| Slot::Time(&mut o.costs.input_us)),
     // The processor time that a shard spends on each message to another node.
-    setting("cluster", "message_cost", COST, |o| Slot::Time(&mut o.log.extras.costs.message_us)),
+    setting("cluster", "message_cost", COST, |o| Slot::Time(&mut o.costs.message_us)),
     // The processor time that a shard spends on each KiB that it sends or stores.
-    setting("cluster", "kib_cost", COST, |o| Slot::Time(&mut o.log.extras.costs.kib_us)),
+    setting("cluster", "kib_cost", COST, |o| Slot::Time(&mut o.costs.kib_us)),
     // Message latency, such as `"1ms..20ms"`.
     setting("network", "delay", ANY_TIME, |o| {
         Slot::Times(&mut o.network.delay_min_us, &mut o.network.delay_max_us)
@@ -145,21 +137,21 @@ pub(super) const SETTINGS: &[Setting] = &[
     // Probability that creating a file fails with "too many open files".
     setting("disk", "open_error", ANY, |o| Slot::Probability(&mut o.disk.open_error)),
     // Whether any subset of unsynced directory changes may survive a power loss.
-    setting("disk", "reorder_directory_ops", ANY, |o| Slot::Flag(&mut o.disk.names_reorder)),
+    setting("disk", "reorder_directory_ops", ANY, |o| {
+        Slot::Flag(&mut o.disk.reorder_directory_ops)
+    }),
     // The disk size in bytes.
     setting("disk", "capacity", ANY, |o| Slot::Long(&mut o.disk.capacity)),
     // Random clients.
     setting("random", "clients", (0, 1_000), |o| Slot::Size(&mut o.clients)),
     // How many of the random clients mostly use `local`, and sometimes `each`.
-    setting("random", "local_clients", (0, 64), |o| {
-        Slot::Byte(&mut o.log.extras.random_local_clients)
-    }),
+    setting("random", "local_clients", (0, 64), |o| Slot::Byte(&mut o.random_local_clients)),
     // How many of the random clients mostly use `available`.
     setting("random", "available_clients", (0, 64), |o| {
-        Slot::Byte(&mut o.log.extras.random_available_clients)
+        Slot::Byte(&mut o.random_available_clients)
     }),
     // Whether the final checks split the cluster, and ask both sides at `available` (V6).
-    setting("random", "final_split", ANY, |o| Slot::Flag(&mut o.log.extras.final_split)),
+    setting("random", "final_split", ANY, |o| Slot::Flag(&mut o.final_split)),
     // Further clients that send RESP pipelines on keys of their own, and compare each reply with a
     // sequential model.
     setting("random", "pipelines", (0, 100), |o| Slot::Byte(&mut o.pipelines)),
@@ -167,112 +159,106 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "ops_per_s", (1, 1_000_000), |o| Slot::Long(&mut o.ops_per_s)),
     // Unless it is 0, random clients back off while their operations fail, and send faster while
     // fewer than so many per second have succeeded.
-    setting("random", "catch_up_per_s", (0, 1_000_000), |o| {
-        Slot::Long(&mut o.log.extras.catch_up_per_s)
-    }),
+    setting("random", "catch_up_per_s", (0, 1_000_000), |o| Slot::Long(&mut o.catch_up_per_s)),
     // Whether clients repeat only a quarter of the writes that were acknowledged at once, and send
     // only a quarter of their pipelines and transactions between faults.
-    setting("random", "frugal", ANY, |o| Slot::Flag(&mut o.log.extras.frugal)),
+    setting("random", "frugal", ANY, |o| Slot::Flag(&mut o.frugal)),
     // Operations in ten that switch to another node.
-    setting("random", "switch_node", (0, 10), |o| Slot::Byte(&mut o.roams)),
+    setting("random", "switch_node", (0, 10), |o| Slot::Byte(&mut o.switch_node)),
     // Keys that the random clients compete for.
     setting("random", "keys", (1, 1_000_000), |o| Slot::Size(&mut o.keys)),
     // Reads in ten that are followed at once by a delete of the key.
-    setting("random", "delete_after_read", (0, 10), |o| Slot::Byte(&mut o.regrets)),
+    setting("random", "delete_after_read", (0, 10), |o| Slot::Byte(&mut o.delete_after_read)),
     // Whether some keys are hot.
     setting("random", "skewed", ANY, |o| Slot::Flag(&mut o.skewed)),
     // Whether clients move on to new keys, leaving the old ones to anti-entropy.
-    setting("random", "sliding_keys", ANY, |o| Slot::Flag(&mut o.moves_on)),
+    setting("random", "sliding_keys", ANY, |o| Slot::Flag(&mut o.sliding_keys)),
     // Percentage of operations that are batches.
-    setting("random", "batch_percent", (0, 100), |o| Slot::Byte(&mut o.bulks)),
+    setting("random", "batch_percent", (0, 100), |o| Slot::Byte(&mut o.batch_percent)),
     // In masterless mode, the percentage of operations that are on keys of the log.
-    setting("random", "conditional", (0, 100), |o| Slot::Byte(&mut o.log.conditional)),
+    setting("random", "conditional", (0, 100), |o| Slot::Byte(&mut o.conditional)),
     // Further clients that run transactions and scripts on hashes, sets and strings, joined by one
     // that uploads collections in parts and one that copies snapshots.
-    setting("random", "transactions", (0, 100), |o| Slot::Byte(&mut o.log.transactions)),
+    setting("random", "transactions", (0, 100), |o| Slot::Byte(&mut o.transactions)),
     // Further clients that race plain and log writes on the same keys (K1).
-    setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.log.extras.racers)),
+    setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.racers)),
     // Further clients that run transactions across partitions beside plain requests on the same
-    // keys, joined by others that write at `one` and take backups. All wait for feature level 5.
-    setting("random", "spanning", (0, 8), |o| Slot::Byte(&mut o.log.extras.spanning)),
+    // keys, joined by others that write at `one` and take backups.
+    setting("random", "spanning", (0, 8), |o| Slot::Byte(&mut o.spanning)),
     // Further clients that draw from all Redis commands (CT1). With `cachers` or `converters`, some
     // of their keys are also evicted or converted.
-    setting("random", "commands", (0, 4), |o| Slot::Byte(&mut o.log.extras.commands)),
+    setting("random", "commands", (0, 4), |o| Slot::Byte(&mut o.commands)),
     // Further clients that write the counters, sets and hashes of a convergent bucket at mixed
     // levels, mostly `local` with sites.
-    setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.log.extras.mergers)),
+    setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.mergers)),
     // Further clients that write and read an evicting bucket of which each shard keeps three keys.
-    setting("random", "cachers", (0, 8), |o| Slot::Byte(&mut o.log.extras.cachers)),
+    setting("random", "cachers", (0, 8), |o| Slot::Byte(&mut o.cachers)),
     // Further clients of an `allow_mult` bucket, which write with the context of their last write.
-    setting("random", "chain_writers", (0, 8), |o| Slot::Byte(&mut o.log.extras.chain_writers)),
+    setting("random", "chain_writers", (0, 8), |o| Slot::Byte(&mut o.chain_writers)),
     // Further clients of a bucket that an operator converts back and forth.
-    setting("random", "converters", (0, 8), |o| Slot::Byte(&mut o.log.extras.converters)),
+    setting("random", "converters", (0, 8), |o| Slot::Byte(&mut o.converters)),
     // Further clients that keep a copy of a bucket by following the change feed.
-    setting("random", "consumers", (0, 8), |o| Slot::Byte(&mut o.log.extras.consumers)),
+    setting("random", "consumers", (0, 8), |o| Slot::Byte(&mut o.consumers)),
     // Whether an operator makes the racers' databases single partitions while they run.
-    setting("random", "single_partition", ANY, |o| Slot::Flag(&mut o.log.extras.single_partition)),
+    setting("random", "single_partition", ANY, |o| Slot::Flag(&mut o.single_partition)),
     // Whether, after all other checks, most replicas of two large collections are lost during a
     // catch-up and removed by force.
-    setting("random", "disaster", ANY, |o| Slot::Flag(&mut o.log.extras.disaster)),
+    setting("random", "disaster", ANY, |o| Slot::Flag(&mut o.disaster)),
     // Whether a run without a `disaster` ends with corruption of any record, even of a control
     // record or of every copy of a key (W7).
-    setting("random", "corruption", ANY, |o| Slot::Flag(&mut o.log.extras.corruption)),
+    setting("random", "corruption", ANY, |o| Slot::Flag(&mut o.corruption)),
     // Whether such a run ends with crashes and power losses at durability `interval` or `os` (W8).
-    setting("random", "lax_durability", ANY, |o| Slot::Flag(&mut o.log.extras.lax_durability)),
+    setting("random", "lax_durability", ANY, |o| Slot::Flag(&mut o.lax_durability)),
     // Whether links of a minority are cut or clogged for 13.5 s at a time, also in ring changes.
-    setting("random", "broken_minority", ANY, |o| Slot::Flag(&mut o.log.extras.broken_minority)),
+    setting("random", "broken_minority", ANY, |o| Slot::Flag(&mut o.broken_minority)),
     // Whether a further client compares the health of nodes with what its requests get (HC1, HC2).
-    setting("random", "health_checks", ANY, |o| Slot::Flag(&mut o.log.extras.health_checks)),
+    setting("random", "health_checks", ANY, |o| Slot::Flag(&mut o.health_checks)),
     // Whether the founders' disks or memory fill up late in the run, and the newcomers then join.
-    setting("random", "full_join", ANY, |o| Slot::Flag(&mut o.log.extras.full_join)),
+    setting("random", "full_join", ANY, |o| Slot::Flag(&mut o.full_join)),
     // Further clients that require a healthy majority to serve writes through the log (V2).
-    setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
+    setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.probers)),
     // Further clients whose requests must survive one failure during a ring change (R4).
-    setting("random", "ring_probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.ring_probers)),
+    setting("random", "ring_probers", (0, 100), |o| Slot::Byte(&mut o.ring_probers)),
     // Whether the ring changes once, and one node crashes or pauses meanwhile.
-    setting("random", "ring_failure", ANY, |o| Slot::Flag(&mut o.log.extras.ring_failure)),
+    setting("random", "ring_failure", ANY, |o| Slot::Flag(&mut o.ring_failure)),
     // Whether one disk is restored or cloned while the nodes that could reveal that are cut off.
-    setting("random", "absent_witness", ANY, |o| Slot::Flag(&mut o.log.extras.absent_witness)),
+    setting("random", "absent_witness", ANY, |o| Slot::Flag(&mut o.absent_witness)),
     // Further clients that subscribe to the messages of one publisher.
-    setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
+    setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.subscribers)),
     // Further clients that cache keys with `CLIENT TRACKING`, while one more writes them.
-    setting("random", "trackers", (0, 8), |o| Slot::Byte(&mut o.log.extras.trackers)),
+    setting("random", "trackers", (0, 8), |o| Slot::Byte(&mut o.trackers)),
     // Further clients that all send a pipeline at once: in turn SETs, large SETs, DELs, HSETs,
     // scripts and PUBLISH. A healthy cluster must then report no unknown outcome (OL1).
-    setting("random", "flooders", (0, 64), |o| Slot::Byte(&mut o.log.extras.flooders)),
+    setting("random", "flooders", (0, 64), |o| Slot::Byte(&mut o.flooders)),
     // The commands in the pipeline of each flooder; an eighth as many if they are large.
-    setting("random", "flood_commands", (0, 10_000), |o| {
-        Slot::Size(&mut o.log.extras.flood_commands)
-    }),
+    setting("random", "flood_commands", (0, 10_000), |o| Slot::Size(&mut o.flood_commands)),
     // The time before each flood. A flooder that still waits for replies leaves that flood out.
-    setting("random", "flood_interval", ANY_TIME, |o| {
-        Slot::Time(&mut o.log.extras.flood_interval_us)
-    }),
+    setting("random", "flood_interval", ANY_TIME, |o| Slot::Time(&mut o.flood_interval_us)),
     // Batches in ten that wait for one replica only.
-    setting("random", "batches_at_one", (0, 10), |o| Slot::Byte(&mut o.hasty)),
+    setting("random", "batches_at_one", (0, 10), |o| Slot::Byte(&mut o.batches_at_one)),
     // Percentage of writes with a TTL.
-    setting("random", "ttl_percent", (0, 100), |o| Slot::Byte(&mut o.ends)),
+    setting("random", "ttl_percent", (0, 100), |o| Slot::Byte(&mut o.ttl_percent)),
     // The longest such TTL.
     setting("random", "ttl", (1_000, TIME_US_MAX), |o| Slot::Time(&mut o.ttl_us)),
     // How many times each write is sent, under one id and through successive nodes.
-    setting("random", "attempts", (1, 10), |o| Slot::Byte(&mut o.tries)),
+    setting("random", "attempts", (1, 10), |o| Slot::Byte(&mut o.attempts)),
     // Whether clients use sessions, and mostly use level `one`.
     setting("random", "sessions", ANY, |o| Slot::Flag(&mut o.sessions)),
     // Whether one more client turns search on and searches throughout the run.
     setting("random", "search", ANY, |o| Slot::Flag(&mut o.search)),
     // How long an outage interrupts the workload. Clients rest, and the faults in force go on. The
     // times of steps and `duration` do not count it.
-    setting("random", "outage", ANY_TIME, |o| Slot::Time(&mut o.log.extras.outage.running_us)),
+    setting("random", "outage", ANY_TIME, |o| Slot::Time(&mut o.outage.running_us)),
     // How much longer the outage lasts with all nodes paused, which takes no real time.
-    setting("random", "outage_pause", ANY_TIME, |o| Slot::Time(&mut o.log.extras.outage.paused_us)),
+    setting("random", "outage_pause", ANY_TIME, |o| Slot::Time(&mut o.outage.paused_us)),
     // When the outage begins.
-    setting("random", "outage_at", ANY_TIME, |o| Slot::Time(&mut o.log.extras.outage.at_us)),
+    setting("random", "outage_at", ANY_TIME, |o| Slot::Time(&mut o.outage.at_us)),
     // Whether some nodes lose power or are cut off just before the outage, until just after it.
-    setting("random", "outage_fault", ANY, |o| Slot::Flag(&mut o.log.extras.outage.has_fault)),
+    setting("random", "outage_fault", ANY, |o| Slot::Flag(&mut o.outage.has_fault)),
     // Node crashes during bootstrap.
-    setting("random", "bootstrap_crashes", (0, 1_000), |o| Slot::Size(&mut o.birth_crashes)),
+    setting("random", "bootstrap_crashes", (0, 1_000), |o| Slot::Size(&mut o.bootstrap_crashes)),
     // Whether some nodes stay down at the end until a healed majority has answered.
-    setting("random", "majority_first", ANY, |o| Slot::Flag(&mut o.core_first)),
+    setting("random", "majority_first", ANY, |o| Slot::Flag(&mut o.majority_first)),
     // Mean time between faults: a process crashes and restarts.
     setting("random", "crash_every", EVERY, |o| Slot::Time(&mut o.crash_every_us)),
     // Mean time between faults: one, some or all nodes lose power.
@@ -281,23 +267,19 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "partition_every", EVERY, |o| Slot::Time(&mut o.partition_every_us)),
     // Mean time between faults: for up to 14 s a site is cut off, in one or both directions, or has
     // no power.
-    setting("random", "site_cut_every", EVERY, |o| Slot::Time(&mut o.log.extras.site_cut_every_us)),
+    setting("random", "site_cut_every", EVERY, |o| Slot::Time(&mut o.site_cut_every_us)),
     // Mean time between faults: a site gets another replication factor, or is removed, alive or
     // after its loss, and may be added again.
-    setting("random", "site_change_every", EVERY, |o| {
-        Slot::Time(&mut o.log.extras.site_change_every_us)
-    }),
-    // Mean time between faults: a node is asked to upgrade a cluster of an old feature level.
-    setting("random", "upgrade_every", EVERY, |o| Slot::Time(&mut o.log.extras.upgrade_every_us)),
+    setting("random", "site_change_every", EVERY, |o| Slot::Time(&mut o.site_change_every_us)),
     // Mean time between faults: a running node gets another memory budget and repair rate.
-    setting("random", "reload_every", EVERY, |o| Slot::Time(&mut o.log.extras.reload_every_us)),
+    setting("random", "reload_every", EVERY, |o| Slot::Time(&mut o.reload_every_us)),
     // Mean time between faults: a node fails at the instant when it reaches a rare coverage point.
-    setting("random", "aim_every", EVERY, |o| Slot::Time(&mut o.log.extras.aim_every_us)),
+    setting("random", "aim_every", EVERY, |o| Slot::Time(&mut o.aim_every_us)),
     // Mean time between faults: a node stops gracefully and restarts.
-    setting("random", "stop_every", EVERY, |o| Slot::Time(&mut o.log.extras.stop_every_us)),
+    setting("random", "stop_every", EVERY, |o| Slot::Time(&mut o.stop_every_us)),
     // Mean time between faults: for 10 to 14 s one node has a full disk, a stuck disk or full
     // memory, or is paused, stopped or dead.
-    setting("random", "sickness_every", EVERY, |o| Slot::Time(&mut o.log.extras.sickness_every_us)),
+    setting("random", "sickness_every", EVERY, |o| Slot::Time(&mut o.sickness_every_us)),
     // Mean time between faults: a node pauses.
     setting("random", "pause_every", EVERY, |o| Slot::Time(&mut o.pause_every_us)),
     // Mean time between faults: a wall clock jumps, drifts or stops.
@@ -317,13 +299,13 @@ pub(super) const SETTINGS: &[Setting] = &[
     // changes; half of the time with a crash, a pause or a network partition.
     setting("random", "ring_every", EVERY, |o| Slot::Time(&mut o.ring_every_us)),
     // How long faults last before bootstrap.
-    setting("random", "bootstrap_faults", EVERY, |o| Slot::Time(&mut o.birth_trouble_us)),
+    setting("random", "bootstrap_faults", EVERY, |o| Slot::Time(&mut o.bootstrap_faults_us)),
     // Mean time between faults: a bit flips on disk.
     setting("random", "rot_every", EVERY, |o| Slot::Time(&mut o.rot_every_us)),
     // Mean time between faults: a disk operation fails.
     setting("random", "disk_error_every", EVERY, |o| Slot::Time(&mut o.disk_error_every_us)),
     // Mean time between faults: a disk write reports success but is lost or misdirected.
-    setting("random", "bad_write_every", EVERY, |o| Slot::Time(&mut o.astray_every_us)),
+    setting("random", "bad_write_every", EVERY, |o| Slot::Time(&mut o.bad_write_every_us)),
     // Mean time between faults: a disk is temporarily full.
     setting("random", "disk_full_every", EVERY, |o| Slot::Time(&mut o.disk_full_every_us)),
     // Mean time between faults: a disk is temporarily slow or stuck.
@@ -331,32 +313,13 @@ pub(super) const SETTINGS: &[Setting] = &[
     // Mean time between faults: a client sends half a request.
     setting("random", "client_every", EVERY, |o| Slot::Time(&mut o.client_every_us)),
     // Writes in a thousand that carry a forged context.
-    setting("random", "forged_contexts", (0, 1_000), |o| Slot::Short(&mut o.forgeries)),
+    setting("random", "forged_contexts", (0, 1_000), |o| Slot::Short(&mut o.forged_contexts)),
     // Operations in a thousand that are scans, counts or EXPLAINs.
-    setting("random", "scans", (0, 1_000), |o| Slot::Short(&mut o.looks)),
+    setting("random", "scans", (0, 1_000), |o| Slot::Short(&mut o.scans)),
     // Values in a thousand that are large, up to 9 KiB.
     setting("random", "large", (0, 1_000), |o| Slot::Short(&mut o.large)),
     // The largest clock jump, in either direction.
     setting("random", "clock_jump", ANY, |o| Slot::Jump(&mut o.clock_jump_ms)),
-];
-
-/// The released name of each setting that was renamed, and its present name. Both are accepted.
-const RENAMED: &[(&str, &str)] = &[
-    ("dots_named", "dot_log_entries"),
-    ("names_reorder", "reorder_directory_ops"),
-    ("roams", "switch_node"),
-    ("regrets", "delete_after_read"),
-    ("moves_on", "sliding_keys"),
-    ("bulks", "batch_percent"),
-    ("hasty", "batches_at_one"),
-    ("ends", "ttl_percent"),
-    ("tries", "attempts"),
-    ("birth_crashes", "bootstrap_crashes"),
-    ("core_first", "majority_first"),
-    ("birth_trouble", "bootstrap_faults"),
-    ("astray_every", "bad_write_every"),
-    ("forgeries", "forged_contexts"),
-    ("looks", "scans"),
 ];
 
 const fn setting(
@@ -381,9 +344,7 @@ pub(super) fn read<'t>(
     options: &mut Options,
 ) {
     for setting in SETTINGS.iter().filter(|setting| setting.section == section) {
-        let renamed = RENAMED.iter().find(|(_, name)| *name == setting.name);
-        let old = renamed.and_then(|(old, _)| fields.take_alias(parser, old, setting.name));
-        if let Some(value) = fields.take(setting.name).or(old) {
+        if let Some(value) = fields.take(setting.name) {
             setting.read(parser, value, options);
         }
     }
@@ -394,9 +355,7 @@ pub(super) fn read<'t>(
 pub(super) fn named_faults<'t>(parser: &Parser<'t>, value: &'t Value<'t>, options: &mut Options) {
     let names: Vec<&str> = SETTINGS.iter().filter_map(|setting| setting.fault(options)).collect();
     for word in parser.list(value).unwrap_or_default() {
-        // The released name of `bad_write`.
-        let old = (word.get_ref().as_str() == Some("astray")).then_some("bad_write");
-        let Some(word) = old.or_else(|| parser.word(word, "random fault", &names)) else {
+        let Some(word) = parser.word(word, "random fault", &names) else {
             continue;
         };
         let setting = SETTINGS.iter().find(|setting| setting.fault(options) == Some(word));

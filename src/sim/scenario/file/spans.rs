@@ -2,16 +2,14 @@
 
 use peerage_core::ordering::OrderBy;
 
-use crate::scenario::faults::{Fault, NodeFault, RingStep};
+use crate::scenario::faults::{Fault, NodeFault};
 use crate::scenario::{Action, Step};
 
 /// The faults that undo this one; none if it cannot take `for`.
 pub(super) fn undoing(fault: &Fault) -> Vec<Fault> {
     match fault {
         Fault::Partition(_) | Fault::OneWay(..) => vec![Fault::Heal],
-        Fault::Crash(_)
-        | Fault::PowerLoss(..)
-        | Fault::Node(_, NodeFault::Ring(RingStep::Stop)) => {
+        Fault::Crash(_) | Fault::PowerLoss(..) | Fault::Node(_, NodeFault::Stop) => {
             fault.places().into_iter().map(Fault::Start).collect()
         }
         Fault::Clock(place, _) => vec![Fault::Clock(*place, 0)],

@@ -11,7 +11,7 @@
 //! | `faults` in `[random]` | random faults by name, such as `["crash", "dup"]` |
 //!
 //! A fault that is only named in `faults` occurs every 5 s (`"crash"`) or in 1 % of messages
-//! (`"dup"`). `"astray"` is an older name of `"bad_write"`.
+//! (`"dup"`).
 //!
 //! # Faults
 //!
@@ -83,7 +83,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use peerage_core::api::Consistency;
 use peerage_core::hash::Key;
-use peerage_core::planted::AnyBug;
+use peerage_core::planted::Bug;
 use toml::de::{DeTable, DeValue};
 
 use super::fields::{Fields, Parser, Value};
@@ -96,11 +96,10 @@ use crate::scenario::options::Options;
 use crate::scenario::ordered::{Conditional, Verb};
 use crate::scenario::outage::Outage;
 use crate::scenario::redis::workload::Workload;
-use crate::scenario::rehearsal::{Cluster, Lines, Rehearsal, Traffic, Warning};
+use crate::scenario::rehearsal::{Cluster, Lines, Traffic, Warning};
 use crate::scenario::sites::Sites;
 use crate::scenario::{
-    Action, Answered, Context, Expectation, ONLY_IF, Operation, OptionsExt, Place, Request,
-    Scenario, Step,
+    Action, Answered, Context, Expectation, ONLY_IF, Operation, Place, Request, Scenario, Step,
 };
 
 /// The kinds of client request.
@@ -156,24 +155,19 @@ pub(super) struct Reader {
 
 /// Parses a file, reporting errors to `parser`. Also returns the first line that needs a run with
 /// Redis commands.
-pub(super) fn rehearsal<'t>(
+pub(super) fn scenario<'t>(
     table: &'t DeTable<'t>,
     parser: &Parser<'t>,
-) -> (Rehearsal, Option<usize>) {
+) -> (Scenario, Option<usize>) {
     let mut top = Fields::new("the file", 0, table);
     let name = top.need(parser, "name").and_then(|value| parser.name(value)).unwrap_or_default();
     let mut options = settings::silent();
     settings::read(parser, "", &mut top, &mut options);
-    let bug = top.take("planted").and_then(|value| parser.word(value, "mistake", &AnyBug::names()));
-    if let Some(bug) = bug.and_then(AnyBug::from_name) {
-        options.plant(bug);
-    }
-    options.log.extras.bounds = bounds::read(parser, &mut top);
+    let bug = top.take("planted").and_then(|value| parser.word(value, "mistake", &Bug::names()));
+    options.planted = bug.and_then(Bug::from_name);
+    options.bounds = bounds::read(parser, &mut top);
     let level = sections(parser, &mut top, &mut options);
     let mut reader = Reader::new(parser, &mut top, &mut options, level);
-    if let Some((needed, setting)) = options.missing_level() {
-        parser.error(0, format!("`{setting}` needs feature level {needed}; raise `feature_level`"));
-    }
     let traffic = top.take("traffic").and_then(|it| reader.traffic(parser, it));
     reader.list_clients(parser, top.take("clients"));
     let mut steps: Vec<(usize, Step)> =
@@ -182,11 +176,11 @@ pub(super) fn rehearsal<'t>(
     let expects: Vec<(usize, Expectation)> =
         tables(parser, top.take("expect")).filter_map(|value| expectation(parser, value)).collect();
     top.end(parser);
-    reader.needs_redis.extend(check::first_ordinary_conditional(options.log.mode, &steps));
+    reader.needs_redis.extend(check::first_ordinary_conditional(options.mode, &steps));
     let needs = reader.needs_redis.iter().map(|&at| parser.line(at));
     let first_need = needs.chain(reader.cluster.factors.iter().map(|it| it.0)).min();
     if first_need.is_none() {
-        let (ordered, plain) = check::split_ordered(parser, options.log.mode, &steps);
+        let (ordered, plain) = check::split_ordered(parser, options.mode, &steps);
         check::contradictions(parser, options.clients == 0 && !ordered, &plain, &expects);
     }
     let (lines, steps): (Vec<_>, Vec<_>) = steps
@@ -199,19 +193,26 @@ pub(super) fn rehearsal<'t>(
         .unzip();
     let (expects, expect_lines) =
         expects.into_iter().map(|(at, expectation)| (expectation, parser.line(at))).unzip();
-    let name = String::from(name);
-    let mut rehearsal =
-        Rehearsal::from(Scenario { name, options, clients: reader.clients, steps, expects });
-    (rehearsal.cluster, rehearsal.workload) = (reader.cluster, reader.workload.into());
-    rehearsal.lines = Lines { steps: step_lines, expects: expect_lines };
-    rehearsal.warnings = reader.warnings;
-    rehearsal.traffic = traffic.unwrap_or_default();
     let cause = first_need.map(|line| format!(", which line {line} needs")).unwrap_or_default();
-    rehearsal.obstacles.extend(reader.obstacles.into_iter().map(|(at, what)| ParseError {
+    let obstacles = reader.obstacles.into_iter().map(|(at, what)| ParseError {
         line: parser.line(at),
         text: format!("{what} cannot be in a run with Redis commands{cause}"),
-    }));
-    (rehearsal, first_need)
+    });
+    let scenario = Scenario {
+        name: name.into(),
+        options,
+        clients: reader.clients,
+        steps,
+        expects,
+        traffic: traffic.unwrap_or_default(),
+        uses_redis: false,
+        cluster: reader.cluster,
+        workload: reader.workload.into(),
+        obstacles: obstacles.collect(),
+        lines: Lines { steps: step_lines, expects: expect_lines },
+        warnings: reader.warnings,
+    };
+    (scenario, first_need)
 }
 
 /// Parses the settings tables and returns the default consistency level, if they give one.
@@ -312,12 +313,12 @@ impl Reader {
         let (nodes, duration_us) = (options.nodes, options.duration_us);
         let mut reader = Self { nodes, duration_us, given_level, ..Self::default() };
         reader.sites = sites::read(parser, top.take("site"), nodes, &mut reader.cluster);
-        options.log.extras.sites = reader.sites;
+        options.sites = reader.sites;
         reader.level = given_level.unwrap_or_default();
         let (zones, buckets) = (top.take("zone"), top.take("bucket"));
         tables(parser, zones).for_each(|it| reader.cluster.read_zone(parser, it, options));
         tables(parser, buckets).for_each(|it| reader.cluster.read_bucket(parser, it));
-        options.log.extras.pin =
+        options.pin =
             top.take("pin").and_then(|value| reader.cluster.read_pin(parser, value, options));
         reader.needs_redis.extend(zones.iter().chain(&buckets).map(|it| it.span().start));
         let given = top.table.get("cluster").and_then(|it| it.get_ref().as_table());
@@ -328,7 +329,7 @@ impl Reader {
         if let Some(random) = top.table.get("random").filter(|_| options.has_random_clients()) {
             reader.obstacles.push((random.span().start, "random clients"));
         }
-        let has_outage = options.log.extras.outage != Outage::default();
+        let has_outage = options.outage != Outage::default();
         if let Some(random) = top.table.get("random").filter(|_| has_outage) {
             reader.obstacles.push((random.span().start, "an outage"));
         }

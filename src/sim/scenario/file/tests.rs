@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use peerage_core::api::Consistency;
 use peerage_core::hash::Key;
-use peerage_core::planted::AnyBug;
+use peerage_core::planted::Bug;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -16,8 +16,7 @@ use crate::run::run;
 use crate::scenario::faults::{ClientFault, Fault, NodeFault, Unsynced};
 use crate::scenario::options::Options;
 use crate::scenario::{
-    Action, Answered, Context, Expectation, ONLY_IF, Operation, OptionsDrawExt, OptionsExt, Place,
-    Request, Scenario, ScenarioExt, Step,
+    Action, Answered, Context, Expectation, ONLY_IF, Operation, Place, Request, Scenario, Step,
 };
 
 const NODES: usize = 5;
@@ -105,8 +104,8 @@ fn scenario() -> impl Strategy<Value = Scenario> {
         |(name, (seed, swarms, clients), steps, end)| {
             let mut options = if swarms { Options::swarm(seed) } else { Options::calm(seed) };
             options.clients = clients;
-            if let Some(bug) = AnyBug::all().nth(usize::from(seed.to_le_bytes()[0])) {
-                options.plant(bug);
+            if let Some(bug) = Bug::ALL.iter().copied().nth(usize::from(seed.to_le_bytes()[0])) {
+                options.planted = Some(bug);
             }
             options.nodes = NODES;
             let mut steps: Vec<Step> =
@@ -176,7 +175,7 @@ fn a_recorded_run_replays_from_its_file() {
         let mut drawn = Scenario::random(seed);
         drawn.options.duration_us = 2_000_000;
         let drawn = run(drawn, false);
-        let written = drawn.written_down();
+        let written = drawn.to_scenario();
         check_round_trip(&written);
         let read = Scenario::from_toml(&written.to_toml()).expect("it was written just now");
         assert_eq!(run(read, false).trace.hash(), drawn.trace.hash(), "seed {seed}");
@@ -410,30 +409,8 @@ fn a_recorded_run_with_sites_replays_from_its_file() {
 }
 
 #[test]
-fn every_released_key_still_loads() {
-    let text = include_str!("../../../../tests/fixtures/ba1197c/scenario.toml");
-    let scenario = Scenario::from_toml(text).unwrap();
-    let Options { regrets, hasty, ends, tries, moves_on, .. } = scenario.options;
-    assert_eq!((regrets, hasty, ends, tries, moves_on), (3, 4, 25, 2, true));
-    assert!(scenario.to_toml().contains("\nttl_percent = 25\n"));
-    check_round_trip(&scenario);
-    let text = include_str!("../../../../tests/fixtures/afe88a1/scenario.toml");
-    check_round_trip(&Scenario::from_toml(text).unwrap());
-    let text = include_str!("../../../../tests/fixtures/93ecfef/scenario.toml");
-    check_round_trip(&Scenario::from_toml(text).unwrap());
-    let text = include_str!("../../../../tests/fixtures/7550ea5/scenario.toml");
-    check_round_trip(&Scenario::from_toml(text).unwrap());
-}
-
-#[test]
-fn a_released_fault_name_equals_its_present_name() {
-    let read = |name| Scenario::from_toml(&format!("name = 'x'\n[random]\nfaults = ['{name}']"));
-    assert!(read("astray").unwrap().options.astray_every_us > 0);
-    assert_eq!(read("astray"), read("bad_write"));
-}
-
-#[test]
-fn a_setting_under_both_its_names_is_refused() {
-    let text = "name = 'x'\n[random]\nends = 1\nttl_percent = 2";
-    check_refused(text, &[(3, "`ends` is an older name of `ttl_percent`")]);
+fn an_unknown_name_is_refused_with_the_known_ones() {
+    check_refused("name = 'x'\n[random]\nttl_percnt = 1", &[(3, "did you mean `ttl_percent`")]);
+    check_refused("name = 'x'\n[random]\nends = 1", &[(3, "ttl_percent")]);
+    check_refused("name = 'x'\n[random]\nfaults = ['astray']", &[(3, "bad_write")]);
 }

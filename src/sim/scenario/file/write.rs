@@ -12,7 +12,7 @@ use super::{settings, sites};
 use crate::scenario::faults::{Fault, Kind, Part};
 use crate::scenario::ordered::{Conditional, Verb};
 use crate::scenario::{
-    Action, Answered, Context, Expectation, Operation, OptionsExt, Place, Request, Scenario, Step,
+    Action, Answered, Context, Expectation, Operation, Place, Request, Scenario, Step,
 };
 
 /// A value with at least this many trailing periods is written with `size` instead.
@@ -25,7 +25,7 @@ pub(super) fn scenario(scenario: &Scenario) -> String {
     for line in settings.get("").into_iter().flatten() {
         writeln!(text, "{line}").expect("writing to a String cannot fail");
     }
-    if let Some(bug) = scenario.options.bug() {
+    if let Some(bug) = scenario.options.planted {
         writeln!(text, "planted = {}", quoted(bug.name()))
             .expect("writing to a String cannot fail");
     }
@@ -34,7 +34,7 @@ pub(super) fn scenario(scenario: &Scenario) -> String {
         writeln!(text, "clients = {clients}").expect("writing to a String cannot fail");
     }
     if let Some(pin) = scenario.options.pin() {
-        let (key, replicas) = (bytes(&pin.key().bytes), nodes(&pin.replicas()));
+        let (key, replicas) = (bytes(&pin.key.bytes), nodes(&pin.replicas));
         writeln!(text, "pin = {{key = {key}, replicas = {replicas}}}")
             .expect("writing to a String cannot fail");
     }

@@ -17,7 +17,7 @@ pub(crate) const REQUESTS_MAX: usize = 250_000;
 pub(super) const WORDS_MAX: usize = 8_000_000;
 const BYTES_MAX: usize = 64 << 20;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Workload {
     pub(crate) senders: Vec<Sender>,
     by_name: BTreeMap<String, usize>,
@@ -32,7 +32,7 @@ pub(crate) struct Workload {
     pub(crate) notes: Vec<String>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Sender {
     pub(crate) name: String,
     /// Whether it opens another connection instead of waiting for a reply.
@@ -40,7 +40,7 @@ pub(crate) struct Sender {
 }
 
 /// One command, or a transaction from MULTI to EXEC.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Request {
     pub(crate) at_us: u64,
     pub(crate) commands: Vec<Words>,
@@ -50,7 +50,7 @@ pub(crate) struct Request {
 }
 
 /// What the requests of one step, or of one recorded connection, have in common.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Origin {
     pub(crate) sender: usize,
     /// The nodes that it may use.

@@ -1,15 +1,14 @@
 //! Redis clients that share a key, and write with the context that their own last write returned.
 //!
 //! A chain begins with a read, or with a write that has no context: the bucket has `allow_mult`.
-//! Below feature level 5 that write has the empty context instead. Requests go through any node,
-//! and some are sent twice. The key is named like those of the log's oracles, so only `oracle`
-//! judges it.
+//! Requests go through any node, and some are sent twice. The key is named like those of the log's
+//! oracles, so only `oracle` judges it.
 
 mod oracle;
 
 use std::ops::Range;
 
-use peerage_core::api::{Capability, RequestId};
+use peerage_core::api::RequestId;
 use peerage_core::hash::{BucketId, Key};
 use peerage_core::shard::Record;
 use rand::RngExt as _;
@@ -90,9 +89,7 @@ impl ChainWriters {
         let seen = context.map_or(&[][..], |it| &it.seen);
         let is_chained = context.is_some_and(|it| it.written_us.is_some());
         let number = self.history.begin_write(seen, is_chained, deletes);
-        let empty = (!io.env.options.begins_with(Capability::AllowMult)).then_some("");
-        let token = context.map(|it| it.token.as_str()).or(empty);
-        let option = token.map(|token| format!(" CONTEXT {token}")).unwrap_or_default();
+        let option = context.map(|it| format!(" CONTEXT {}", it.token)).unwrap_or_default();
         let command =
             if deletes { format!("KV.DEL {KEY}") } else { format!("KV.PUT {KEY} {number}") };
         let mut lines = vec![format!("{command} LEVEL {level}{option}")];
@@ -193,9 +190,7 @@ impl ClientFamily for ChainWriters {
 /// Creates the bucket, if the scenario has such clients.
 pub(crate) fn create_bucket(world: &mut World) {
     let Some(client) = world.clients.family::<ChainWriters>().connections().next() else { return };
-    let policy =
-        format!(r#""allow_mult":{}"#, world.env.options.begins_with(Capability::AllowMult));
-    create_bucket_with(world, client, (BUCKET, &policy));
+    create_bucket_with(world, client, (BUCKET, r#""allow_mult":true"#));
 }
 
 /// Reads the key from the healed cluster, and judges its history.

@@ -217,7 +217,7 @@ pub(crate) fn create_buckets(world: &mut World) {
     for home in Home::all(&world.env) {
         let policy = match home {
             Home::Linearizable => r#""linearizable":true"#,
-            Home::Mixed if world.env.options.log.extras.cachers > 0 => r#""evict":true"#,
+            Home::Mixed if world.env.options.cachers > 0 => r#""evict":true"#,
             Home::Ordinary | Home::Mixed => r#""level":"strict""#,
         };
         create_bucket_with(world, client, (home.bucket(), policy));
@@ -244,7 +244,7 @@ pub(crate) fn check_final_state(world: &mut World) {
 
 fn judge(world: &mut World, round: Round, calls: Vec<Call>) {
     world.env.books.check("CT1");
-    let evicts = round.home == Home::Mixed && world.env.options.log.extras.cachers > 0;
+    let evicts = round.home == Home::Mixed && world.env.options.cachers > 0;
     if checker::check(calls.clone(), &Clocks::default(), evicts).is_ok() {
         return;
     }

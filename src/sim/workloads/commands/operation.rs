@@ -71,9 +71,9 @@ impl Round {
 impl Home {
     /// The homes that a run has.
     pub(super) fn all(env: &Env) -> Vec<Self> {
-        let (extras, mut homes) = (&env.options.log.extras, vec![Self::Ordinary]);
+        let (options, mut homes) = (&env.options, vec![Self::Ordinary]);
         homes.extend((!env.has_primary()).then_some(Self::Linearizable));
-        homes.extend((extras.cachers > 0 || extras.converters > 0).then_some(Self::Mixed));
+        homes.extend((options.cachers > 0 || options.converters > 0).then_some(Self::Mixed));
         homes
     }
 

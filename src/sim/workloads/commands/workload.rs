@@ -116,6 +116,6 @@ fn may_be_retried(operation: &Operation, env: &Env) -> bool {
         Form::Discarded => false,
         Form::Script { declared, .. } | Form::Function { declared, .. } => declared > 0,
     };
-    let is_converted = operation.round.home == Home::Mixed && env.options.log.extras.converters > 0;
+    let is_converted = operation.round.home == Home::Mixed && env.options.converters > 0;
     takes_id && !is_converted && !operation.is_read()
 }

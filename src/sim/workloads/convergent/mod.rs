@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use peerage_core::api::{Capability, RequestId, chunk_owner};
+use peerage_core::api::{RequestId, chunk_owner};
 use peerage_core::causality::Dot;
 use peerage_core::hash::{BucketId, Key, PartitionId};
 use peerage_core::shard::Record;
@@ -34,7 +34,6 @@ use oracle::{Call, Fate, History, Scope};
 use workload::{Action, Subject, Workload};
 
 pub(super) const BUCKET: &str = "merging";
-const OLD_SHARES: Reason = Reason::loss("below feature level 4 the reset of a counter is inexact");
 const FORGOTTEN_TOTAL: Reason = Reason::loss("a field had forgotten its total at a delete");
 /// Attempts of a write that has a request id.
 const ATTEMPTS: u8 = 4;
@@ -61,8 +60,6 @@ struct Sent {
     call: usize,
     id: Option<RequestId>,
     attempt: u8,
-    /// Whether the feature level allowed an expiry when the first attempt was sent.
-    may_expire: bool,
 }
 
 impl Mergers {
@@ -86,8 +83,7 @@ impl Mergers {
             has_id.then(|| RequestId::of_time(UNIX_MS_START + now_us / 1_000, random.random()));
         let history = self.histories.entry(subject).or_insert_with(|| History::new(subject));
         let call = history.begin(action, scope, now_us);
-        let may_expire = io.truth.history.supports_since(Capability::ConvergentExpiry, now_us);
-        self.send(io, index, Sent { subject, call, id, attempt: 1, may_expire });
+        self.send(io, index, Sent { subject, call, id, attempt: 1 });
     }
 
     /// Sends an attempt through any node of its scope.
@@ -109,11 +105,8 @@ impl Mergers {
             )),
             sent.id.map(|id| format!("KV.ID {id}{first}")),
         ];
-        let lines = lines.into_iter().flatten().chain(sent.subject.commands(
-            &call.action,
-            sent.call,
-            sent.may_expire,
-        ));
+        let lines =
+            lines.into_iter().flatten().chain(sent.subject.commands(&call.action, sent.call));
         let commands: Vec<Words> = lines.map(|line| words(&line)).collect();
         let has_bucket = io.hosts[via].has_bucket(BUCKET);
         if has_bucket && io.send_resp(self.connections.start + index, via, &commands) {
@@ -213,10 +206,6 @@ pub(crate) fn check_final_state(world: &mut World) {
         Some(subject.key())
     });
     for (subject, history) in &mut world.clients.family_mut::<Mergers>().histories {
-        let cause = history.excuse_old_shares(|at_us| {
-            world.truth.history.supports_since(Capability::CounterRuns, at_us)
-        });
-        world.env.books.excuse(OLD_SHARES, &Key::plain(subject.key()), cause);
         let cause = history.excuse_forgotten_totals();
         world.env.books.excuse(FORGOTTEN_TOTAL, &Key::plain(subject.key()), cause);
     }

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 
-use peerage_core::api::Capability;
 use peerage_core::hash::Key;
 use peerage_core::shard::ShownRound;
 use rand::RngExt as _;
@@ -39,9 +38,6 @@ pub(super) fn check(
     (site, far): (&[Place], Place),
     random: &mut Xoshiro256PlusPlus,
 ) {
-    if !world.truth.history.supports_since(Capability::NamedRounds, world.env.now_us) {
-        return;
-    }
     let text = CASES.choose(random).expect("there are cases");
     let case =
         Case { bucket: "db1", key: format!("{VOTED_PREFIX}{}", random.random::<u8>()), text };

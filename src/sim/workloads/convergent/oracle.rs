@@ -57,8 +57,6 @@ pub(super) struct History {
     pub(super) calls: Vec<Call>,
     /// A reply that nothing explains.
     nonsense: Option<String>,
-    /// So many calls, the first ones, began below feature level 4.
-    old_calls: usize,
     /// The indexes of the deletes whose totals a counter may have forgotten.
     outrun: Vec<usize>,
 }
@@ -102,7 +100,7 @@ impl Call {
 
 impl History {
     pub(super) fn new(subject: Subject) -> Self {
-        Self { subject, calls: Vec::new(), nonsense: None, old_calls: 0, outrun: Vec::new() }
+        Self { subject, calls: Vec::new(), nonsense: None, outrun: Vec::new() }
     }
 
     /// Adds a call, and returns its index.
@@ -154,16 +152,6 @@ impl History {
             self.nonsense = Some(format!("{call:?} got {reply:?}"));
         }
         fate
-    }
-
-    /// Below feature level 4, a node's increments are one share, which an increment brings back
-    /// whole if it is concurrent with a reset. Allows that, and returns the cause if it happened.
-    pub(super) fn excuse_old_shares(&mut self, had_runs_at: impl Fn(u64) -> bool) -> Option<Cause> {
-        let old_calls = self.calls.partition_point(|call| !had_runs_at(call.began_us));
-        let fails = old_calls > 0 && self.check(&[]).is_err();
-        self.old_calls = old_calls;
-        (fails && self.check(&[]).is_ok())
-            .then(|| Cause::new("an old feature level", 0..=self.calls[old_calls - 1].began_us))
     }
 
     /// The delete of a large hash may leave a field's increments in force if more of them are
@@ -270,7 +258,7 @@ impl History {
             if is_counter {
                 let is_outrun =
                     self.outrun.iter().any(|&it| self.calls[it].began_us == removal.began_us);
-                return removal.must_see(add) && index >= self.old_calls && !is_outrun;
+                return removal.must_see(add) && !is_outrun;
             }
             let has_shown = |it: &Call| removal.must_see(it) && self.sources(it, name) == [index];
             removal.must_see(add) || self.reads().any(has_shown)

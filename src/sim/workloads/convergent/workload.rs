@@ -137,9 +137,9 @@ impl Subject {
     }
 
     /// The commands of the call with this index. Some writes also set an expiry, which never comes.
-    pub(super) fn commands(self, action: &Action, call: usize, may_expire: bool) -> Vec<String> {
+    pub(super) fn commands(self, action: &Action, call: usize) -> Vec<String> {
         let command = self.command(action, call);
-        if !may_expire || action.is_read() || !self.number.is_multiple_of(2) || call % 3 != 1 {
+        if action.is_read() || !self.number.is_multiple_of(2) || call % 3 != 1 {
             return vec![command];
         }
         let expire = format!("EXPIREAT {} {}", self.key(), FAR_FUTURE_S + call as u64);

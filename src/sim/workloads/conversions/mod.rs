@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use peerage_core::api::PlacedBucket;
-use peerage_core::cluster::{ExtensionExt, Layout, LayoutExt};
+use peerage_core::cluster::Layout;
 use peerage_core::hash::{BucketId, Key};
 use peerage_core::shard::Record;
 use rand::RngExt as _;

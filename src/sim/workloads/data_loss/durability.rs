@@ -61,7 +61,7 @@ pub(super) fn run(world: &mut World, registers: &mut Registers) -> Result<(), St
             }
         }
     }
-    if world.env.options.log.extras.corruption {
+    if world.env.options.corruption {
         restart_with(world, Durability::Always)?;
     }
     Ok(())

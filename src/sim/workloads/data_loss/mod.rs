@@ -11,6 +11,7 @@ mod durability;
 mod registers;
 
 use crate::scenario::Place;
+use crate::scenario::options::Options;
 use crate::world::World;
 use registers::Registers;
 
@@ -20,21 +21,21 @@ const STILL_CHECKED: &[&str] = &["P1", "P2", "W2", "W4", "W5", "W7", "W8"];
 const DISK_US_MAX: u64 = 1_000;
 
 pub(crate) fn strike(world: &mut World) {
-    let extras = world.env.options.log.extras;
+    let Options { disaster, lax_durability, corruption, .. } = world.env.options;
     // A disaster has left no whole cluster.
-    if extras.disaster || !(extras.lax_durability || extras.corruption) {
+    if disaster || !(lax_durability || corruption) {
         return;
     }
     world.truth.history.checked_only = Some(STILL_CHECKED);
     world.env.options.disk_us = world.env.options.disk_us.min(DISK_US_MAX);
     let excuses = world.truth.history.excuses.clone();
     let mut registers = Registers::new(world);
-    if extras.lax_durability && world.truth.history.violations().is_empty() {
+    if lax_durability && world.truth.history.violations().is_empty() {
         world.env.books.check("W8");
         let result = durability::run(world, &mut registers);
         report(world, "W8 a lax durability loses only what it may", result);
     }
-    if extras.corruption && world.truth.history.violations().is_empty() {
+    if corruption && world.truth.history.violations().is_empty() {
         world.env.books.check("W7");
         let result = corruption::run(world, &mut registers);
         report(world, "W7 corruption is repaired, refused or reported", result);

@@ -48,7 +48,7 @@ struct Disaster {
 }
 
 pub(crate) fn strike(world: &mut World) {
-    if !world.env.options.log.extras.disaster || !world.truth.history.violations().is_empty() {
+    if !world.env.options.disaster || !world.truth.history.violations().is_empty() {
         return;
     }
     let Some(mut disaster) = Disaster::plan(world) else { return };
@@ -88,7 +88,7 @@ impl Disaster {
         };
         survivors.retain(|place| !victims.contains(place));
         survivors.truncate(minority);
-        let model = Model::new(world.env.options.log.extras.page_bytes);
+        let model = Model::new(world.env.options.page_bytes);
         Some(Self { random, model, survivors, victims, removal, client })
     }
 

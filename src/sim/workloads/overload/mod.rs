@@ -16,8 +16,6 @@ use std::ops::Range;
 
 use rand::RngExt as _;
 
-use peerage_core::api::Capability;
-
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::replies::{self, Reply};
@@ -61,7 +59,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// In the order of the floods. Every feature level has the first half.
+    /// In the order of the floods.
     const ALL: [Self; 6] =
         [Self::Set, Self::Large, Self::Delete, Self::Hash, Self::Script, Self::Publish];
 
@@ -85,13 +83,11 @@ impl Flooders {
     }
 
     fn flood(&mut self, io: &mut Io<'_>) {
-        let has_all = Capability::RecentResults.exists_at(io.truth.feature_level());
-        let kinds = if has_all { Kind::ALL.len() } else { Kind::ALL.len() / 2 };
-        let position = io.env.options.seed.wrapping_add(self.floods) % kinds as u64;
+        let position = io.env.options.seed.wrapping_add(self.floods) % Kind::ALL.len() as u64;
         let kind = Kind::ALL[usize::try_from(position).expect("there are few kinds")];
         self.floods += 1;
         let divisor = if kind == Kind::Large { LARGE_DIVISOR } else { 1 };
-        let commands = io.env.options.log.extras.flood_commands.div_ceil(divisor);
+        let commands = io.env.options.flood_commands.div_ceil(divisor);
         let mut random = io.env.rng_now(Family::Wire, 0, TARGETS);
         let first = random.random_range(0..io.hosts.len());
         let stride = usize::from(random.random::<bool>());
@@ -142,7 +138,7 @@ impl ClientFamily for Flooders {
                 *flooder = Flooder::default();
             }
         }
-        let interval_us = io.env.options.log.extras.flood_interval_us;
+        let interval_us = io.env.options.flood_interval_us;
         if interval_us > 0 && io.env.elapsed_us() >= (self.floods + 1) * interval_us {
             self.flood(io);
         }

@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::ops::Range;
 
-use peerage_core::api::Capability;
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -121,11 +120,8 @@ impl PipelineClient {
             return self.send_series(io, connection);
         }
         // A lost site may take a log's majority with it, unless the run has clients of the log.
-        let has_log = sites.is_empty() || io.env.options.log.transactions > 0;
-        let counts = has_log
-            && Capability::Consensus.exists_at(io.truth.feature_level())
-            && level == "strict"
-            && self.random.random();
+        let has_log = sites.is_empty() || io.env.options.transactions > 0;
+        let counts = has_log && level == "strict" && self.random.random();
         self.prepared[turn] = (!counts).then_some(serial);
         let commands = if counts { self.draw_counts() } else { self.draw() };
         let mut text = format!("SELECT {}\r\nKV.CONSISTENCY LEVEL {level}\r\n", u8::from(counts));

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use peerage_core::ordering::OrderBy;
 
-use super::model::{Cell, Command, Expiry, Value};
+use super::model::{Cell, Command, Expiry};
 use crate::oracle::clocks::Clocks;
 use crate::oracle::order::{Specification, Timing};
 
@@ -59,28 +59,10 @@ struct Search<'a> {
     completed: Vec<usize>,
     unknown: Vec<usize>,
     clocks: &'a Clocks,
-    losers: Vec<Loser>,
-}
-
-/// A plain `SET`, and the value of a concurrent one with a TTL that may hide it.
-#[derive(Clone, Debug)]
-pub(super) struct Loser {
-    pub(super) call: Call,
-    pub(super) winner: u64,
 }
 
 /// Describes the calls that no order explains, if there are any.
-pub(super) fn check(calls: Vec<Call>, clocks: &Clocks) -> Result<(), String> {
-    check_with_losers(calls, Vec::new(), clocks)
-}
-
-/// The same, but a node that takes a winner for expired may show its loser, while other nodes still
-/// show the winner.
-pub(super) fn check_with_losers(
-    mut calls: Vec<Call>,
-    losers: Vec<Loser>,
-    clocks: &Clocks,
-) -> Result<(), String> {
+pub(super) fn check(mut calls: Vec<Call>, clocks: &Clocks) -> Result<(), String> {
     calls.order_by_key(|call| call.began_us);
     let latest = |call: &Call| {
         let overlaps = |write: &&Call| !write.is_read() && write.began_us <= call.ended_us;
@@ -94,7 +76,7 @@ pub(super) fn check_with_losers(
         completed: completed.iter().map(span).collect(),
         unknown: unknown.iter().map(|it| vec![span(it)]).collect(),
     };
-    timing.search(&Search { calls, completed, unknown, clocks, losers })
+    timing.search(&Search { calls, completed, unknown, clocks })
 }
 
 impl Call {
@@ -153,26 +135,13 @@ impl Search<'_> {
         self.clocks.expiry((call.began_us, call.ended_us), ms * 1_000)
     }
 
-    /// What a node may find in place of this value once it has expired.
-    fn after_expiry<'a>(&'a self, cell: &'a Cell) -> impl Iterator<Item = Cell> + 'a {
-        let is_hidden = move |loser: &&Loser| {
-            cell.as_ref().is_some_and(|(value, _)| *value == Value::Number(loser.winner))
-        };
-        let shown = self.losers.iter().filter(is_hidden).map(move |Loser { call, .. }| {
-            let mut cell = None;
-            call.commands[0].run(&mut cell, &|ms| self.expiry(call, ms));
-            cell
-        });
-        std::iter::once(None).chain(shown)
-    }
-
     /// The states after a call that fit its replies. It may have found the value expired or not.
     fn place(&self, state: &State, index: usize) -> Vec<State> {
         let call = &self.calls[index];
         let expiry = state.cell.as_ref().and_then(|(_, expiry)| *expiry);
         let is_alive = expiry.is_none_or(|(_, last_us)| call.began_us <= last_us);
         let has_expired = expiry.is_some_and(|(first_us, _)| first_us <= call.ended_us);
-        let expired = self.after_expiry(&state.cell).filter(|_| has_expired);
+        let expired = has_expired.then_some(None);
         let found = is_alive.then(|| state.cell.clone()).into_iter().chain(expired);
         let new_expiry = |ms: u64| self.expiry(call, ms);
         let after = |found: Cell| {
@@ -282,19 +251,14 @@ mod tests {
     }
 
     #[test]
-    fn a_loser_shows_beside_its_winner_only_where_that_may_have_expired() {
-        let loser = call(0, 1, Set(6, None), "OK");
-        let history = |shown| {
-            let winner = call(0, 1, Set(7, Some(5_000)), "OK");
-            vec![loser.clone(), winner, call(4, 4, Get, shown), call(5, 5, Increment, "8")]
-        };
-        let holds = |shown, skew_ms| {
-            let losers = vec![Loser { call: loser.clone(), winner: 7 }];
-            check_with_losers(history(shown), losers, &Clocks::skewed(skew_ms, (0, 9_000_000)))
-                .is_ok()
-        };
-        assert!(check(history("6"), &Clocks::skewed(1_000, (0, 9_000_000))).is_err());
-        assert_eq!([holds("6", 1_000), holds("6", 0), holds("5", 1_000)], [true, false, false]);
+    fn a_loser_never_shows_in_place_of_its_winner() {
+        let history = vec![
+            call(0, 1, Set(6, None), "OK"),
+            call(0, 1, Set(7, Some(5_000)), "OK"),
+            call(4, 4, Get, "6"),
+            call(5, 5, Increment, "8"),
+        ];
+        assert!(check(history, &Clocks::skewed(1_000, (0, 9_000_000))).is_err());
     }
 
     #[test]

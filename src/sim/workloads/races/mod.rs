@@ -1,11 +1,8 @@
 //! Redis clients on several nodes that race plain and log writes on the same keys, at `quorum`.
 //!
 //! Invariant K1: the replies and the final state of each key match a serial order that respects
-//! real time. Two kinds of write may take effect late. One of unknown outcome may do so at any
-//! time, except that the log must have finished it once all nodes have been healthy for
-//! [`PENDING_US`]. And below feature level 5, a plain write returns if it lost against a concurrent
-//! plain write that then expired. While clocks disagree on that expiry, nodes may show either
-//! write, which is counted as an exemption.
+//! real time. A write of unknown outcome may take effect at any time, except that the log must
+//! have finished it once all nodes have been healthy for [`PENDING_US`].
 //!
 //! Racers start together in bursts, and move on to new keys often, which keeps histories short.
 //!
@@ -16,14 +13,10 @@ mod model;
 mod partitioner;
 mod workload;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use bytes::Bytes;
-use peerage_core::api::Capability;
-use peerage_core::causality::ActorExt;
 use peerage_core::hash::Key;
-use peerage_core::shard::Record;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
@@ -34,18 +27,13 @@ use crate::clients::resp::Poll;
 use crate::clients::resp::replies::Reply;
 use crate::machines::{Family, SimEvent, SimRng};
 use crate::oracle::clocks::{Clocks, MISJUDGED_EXPIRY};
-use crate::trace::excuses::{Cause, Reason};
 use crate::world::World;
-use checker::{Call, Loser, Outcome, Role};
+use checker::{Call, Outcome, Role};
 use model::{Command, WRONG_TYPE};
 use partitioner::Partitioner;
-use workload::{BRIEF_TTL_MS, Form, Operation, RaceKey, Workload};
+use workload::{Form, Operation, RaceKey, Workload};
 
-const EARLY_LOSER: Reason =
-    Reason::anomaly("clocks disagreed on the expiry of a value with a sibling");
 const ONE_ORDER: &str = "K1 the writes of a key have one order";
-/// How the names of the racers' keys begin.
-const PREFIX: &str = "log:{race";
 /// Time for links to come up and for a pending slot to be decided.
 const PENDING_US: u64 = 6_000_000;
 /// The most bursts on the keys of one round.
@@ -66,10 +54,6 @@ pub(crate) struct Races {
     doubtful: Vec<RaceKey>,
     /// Writes through the log of unknown outcome: the key and index of the call, and when it ended.
     pending: Vec<(RaceKey, usize, u64)>,
-    /// The values that were written outside the log.
-    plain: BTreeSet<Bytes>,
-    /// When the last call began that a node below feature level 5 may have executed.
-    losers_outlive_until_us: u64,
     /// The final reads that have not succeeded and are not under way.
     last_reads: Vec<Operation>,
     is_finished: bool,
@@ -148,49 +132,13 @@ impl Races {
         }
     }
 
-    /// If a call is a plain `SET`: the values of the concurrent ones that it may outlive.
-    fn winners<'a>(&'a self, key: RaceKey, call: &'a Call) -> impl Iterator<Item = u64> + 'a {
-        let is_plain = move |value: u64| self.plain.contains(value.to_string().as_bytes());
-        self.calls[&key].iter().filter_map(move |other| {
-            let (&[Command::Set(value, _)], &[Command::Set(winner, Some(..=BRIEF_TTL_MS))]) =
-                (&call.commands[..], &other.commands[..])
-            else {
-                return None;
-            };
-            let overlaps = other.began_us <= call.ended_us && call.began_us <= other.ended_us;
-            (overlaps
-                && other.began_us <= self.losers_outlive_until_us
-                && winner != value
-                && is_plain(winner)
-                && is_plain(value))
-            .then_some(winner)
-        })
-    }
-
-    /// The plain writes of a key that may lie hidden beside a value with a brief TTL.
-    fn losers(&self, key: RaceKey) -> Vec<Loser> {
-        let pairs = self.calls[&key].iter().flat_map(|call| {
-            self.winners(key, call).map(|winner| Loser { call: call.clone(), winner })
-        });
-        pairs.collect()
-    }
-
     /// Every call that may have affected a key.
     fn history(&self, key: RaceKey) -> Vec<Call> {
         let own = &self.calls[&key];
-        let is_repeated = |call: &&Call| self.winners(key, call).next().is_some();
-        let repeat = |call: &Call| {
-            let label = format!("{}, perhaps again,", call.label);
-            Call { ended_us: u64::MAX, outcome: Outcome::Unknown, label, ..call.clone() }
-        };
         let first_us = own.iter().map(|call| call.began_us).min().unwrap_or(u64::MAX);
         let flushes = self.flushes.iter().filter(|(database, _)| *database == key.database());
         let flushes = flushes.map(|(_, call)| call).filter(|call| call.ended_us >= first_us);
-        own.iter()
-            .chain(flushes)
-            .cloned()
-            .chain(own.iter().filter(is_repeated).map(repeat))
-            .collect()
+        own.iter().chain(flushes).cloned().collect()
     }
 
     fn advance_all(&mut self, io: &mut Io<'_>) {
@@ -223,9 +171,6 @@ impl Races {
         let (began_us, label) = (io.env.now_us, format!("n{} {:?}", via + 1, operation.form));
         let call =
             Call { commands, began_us, ended_us: began_us, outcome: Outcome::Unknown, role, label };
-        if !io.truth.history.supports_since(Capability::LosersExpire, began_us) {
-            self.losers_outlive_until_us = began_us;
-        }
         self.racers[racer].sent = Some((operation, call));
     }
 
@@ -342,15 +287,6 @@ impl ClientFamily for Races {
         partitioner.map(|it| it.sent_us = None).is_some()
     }
 
-    /// Notes the plain writes in a record.
-    fn observe(&mut self, record: &Record, _now_us: u64) {
-        if record.key.bytes.starts_with(PREFIX.as_bytes()) && !record.key.bucket.is_internal() {
-            for entry in record.object.entries.iter().filter(|entry| !entry.dot.actor.is_log()) {
-                self.plain.insert(entry.payload.clone());
-            }
-        }
-    }
-
     fn acknowledged(&self) -> usize {
         self.acknowledged
     }
@@ -391,11 +327,7 @@ pub(crate) fn check_final_state(world: &mut World) {
             world.env.books.excuse(MISJUDGED_EXPIRY, &name, cause);
             continue;
         };
-        let lenient = checker::check_with_losers(races.history(key), races.losers(key), clocks);
-        let cause = lenient.is_ok().then(|| Cause::new("an old feature level", period_us));
-        if !world.env.books.excuse(EARLY_LOSER, &name, cause) {
-            world.truth.history.violate(ONE_ORDER, &name, text);
-        }
+        world.truth.history.violate(ONE_ORDER, &name, text);
     }
 }
 

@@ -1,7 +1,6 @@
 //! An operator that sets and removes the single-partition policy of the racers' databases, just
 //! before and while they are first written. A key that such a change strands violates K1.
 
-use peerage_core::cluster::ExtensionExt;
 use peerage_core::hash::BucketId;
 use rand::RngExt as _;
 

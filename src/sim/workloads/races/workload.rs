@@ -5,14 +5,13 @@ use peerage_core::redis::sha1_hex;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use super::PREFIX;
 use super::model::Command;
 use crate::clients::resp::{Words, words};
 
 /// A TTL that outlasts every run, in milliseconds.
 const LONG_TTL_MS: u64 = 1_000_000_000;
 /// The longest TTL that does not.
-pub(super) const BRIEF_TTL_MS: u64 = 600;
+const BRIEF_TTL_MS: u64 = 600;
 /// Values are this far apart, so that no counter reaches the next one.
 const VALUE_STEP: u64 = 1_000;
 
@@ -68,7 +67,7 @@ impl RaceKey {
     pub(super) fn name(self) -> String {
         let letter = if self.is_second { "b" } else { "a" };
         let tag = if self.round.is_multiple_of(2) { "" } else { letter };
-        format!("{}{}{tag}}}{letter}", PREFIX, self.round)
+        format!("log:{{race{}{tag}}}{letter}", self.round)
     }
 
     /// Databases 0 and 1 belong to other clients.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{Layout, LayoutRingExt};
+use peerage_core::cluster::Layout;
 use peerage_core::hash::PartitionId;
 
 use crate::clients::io::Io;

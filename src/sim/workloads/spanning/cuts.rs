@@ -206,7 +206,7 @@ impl ClientFamily for Cuts {
     }
 
     fn tick(&mut self, io: &mut Io<'_>) {
-        let ticks = TICKS_PER_COPY * if io.env.options.log.extras.frugal { 4 } else { 1 };
+        let ticks = TICKS_PER_COPY * if io.env.options.frugal { 4 } else { 1 };
         let is_due = io.env.rng_now(Family::Wire, self.link.client, 4).random_ratio(1, ticks);
         if is_due && self.backup.steps.is_empty() && may_begin(io) {
             self.begin(io.env.now_us);

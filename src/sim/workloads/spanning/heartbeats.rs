@@ -8,7 +8,6 @@
 
 use std::ops::Range;
 
-use peerage_core::api::Capability;
 use rand::RngExt as _;
 
 use super::{
@@ -73,9 +72,6 @@ impl Heartbeats {
     }
 
     fn begin_trial(&mut self, io: &mut Io<'_>, only_reads: bool) {
-        if !io.truth.history.supports_since(Capability::LockedReads, io.env.now_us) {
-            return;
-        }
         let mut random = io.env.rng_now(Family::Wire, self.connections.start, 6);
         let work = match (only_reads, random.random::<bool>()) {
             (true, _) => "MGET @c @d",
@@ -141,7 +137,7 @@ impl Heartbeats {
         let latency_us = io.env.options.sites().latency_max_us();
         latency_us <= SITE_LATENCY_US_MAX
             && step_us(io.env) - latency_us <= FAST_STEP_US
-            && io.env.options.log.extras.flooders == 0
+            && io.env.options.flooders == 0
             && is_calm_since(io, self.trial.began_us)
     }
 

@@ -79,7 +79,7 @@ impl Listings {
     }
 
     fn on_error(&mut self, io: &mut Io<'_>, script: Script, error: &str) {
-        let is_fast = step_us(io.env) <= FAST_STEP_US && io.env.options.log.extras.flooders == 0;
+        let is_fast = step_us(io.env) <= FAST_STEP_US && io.env.options.flooders == 0;
         if is_fast && is_calm_since(io, script.began_us) {
             io.truth.violate(SERVED, format!("{script:?}, which lists keys, got {error}"));
         }
@@ -121,7 +121,7 @@ impl ClientFamily for Listings {
 
     fn tick(&mut self, io: &mut Io<'_>) {
         self.advance(io, 0);
-        let ticks = TICKS_PER_SCRIPT * if io.env.options.log.extras.frugal { 4 } else { 1 };
+        let ticks = TICKS_PER_SCRIPT * if io.env.options.frugal { 4 } else { 1 };
         let is_due = io.env.rng_now(Family::Wire, self.connections.start, 4).random_ratio(1, ticks);
         if (is_due || self.scripts == 0) && self.sent.is_none() && may_begin(io) {
             self.send(io);

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use peerage_core::api::Cause;
-use peerage_core::causality::ActorExt;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::{Record, ShownRound};
 

@@ -1,5 +1,5 @@
 //! Redis clients that run transactions across partitions, beside plain reads and writes of the same
-//! keys at `quorum`. They begin once every node is at feature level 5.
+//! keys at `quorum`.
 //!
 //! - SP1: all their requests are strictly serializable, and a retry returns the first result.
 //! - SP2: a healthy and fast cluster fails none of them, however they conflict.
@@ -22,7 +22,6 @@ mod workload;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use peerage_core::api::Capability;
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 
@@ -172,13 +171,10 @@ impl Sent {
             (Reply::Null, Form::Commit(_)) | (Reply::Error(_), Form::AbortedScript(_)) => {}
             (Reply::Error(error), _) if model::as_result(error).is_none() => {
                 self.may_be_applied |= error.starts_with("UNKNOWN");
-                let is_fast =
-                    step_us(io.env) <= FAST_STEP_US && io.env.options.log.extras.flooders == 0;
+                let is_fast = step_us(io.env) <= FAST_STEP_US && io.env.options.flooders == 0;
                 let lacks_function = error.starts_with("ERR Function not found")
                     && matches!(operation.form, Form::Function { loads: false, .. });
-                // A restored directory can take even a removed node back to before the upgrade.
-                let is_upgraded = self.nodes.last().is_none_or(|&via| !io.hosts[via].has_old_level);
-                if error.starts_with("CROSSSLOT") && is_upgraded
+                if error.starts_with("CROSSSLOT")
                     || lacks_function
                     || is_fast && is_calm_since(io, self.began_us)
                 {
@@ -295,8 +291,7 @@ fn last_reply(io: &mut Io<'_>, client: usize) -> Option<Reply> {
 }
 
 fn may_begin(io: &Io<'_>) -> bool {
-    io.truth.history.supports_since(Capability::SpanningTransactions, io.env.now_us)
-        && !pace::is_resting(io.env)
+    !pace::is_resting(io.env)
 }
 
 /// The longest time for a message and a disk operation, without faults.

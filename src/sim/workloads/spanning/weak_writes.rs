@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use peerage_core::bounds::Bound;
-use peerage_core::causality::ActorExt;
 use peerage_core::hash::Key;
 use peerage_core::shard::Record;
 use rand::RngExt as _;
@@ -270,7 +269,6 @@ pub(super) fn check_final_state(world: &mut World) {
 #[cfg(test)]
 mod tests {
     use super::UNAWARE;
-    use crate::run::account::OutcomeExt;
     use crate::run::run;
     use crate::scenario::Scenario;
 
@@ -285,7 +283,7 @@ mod tests {
             let scenario = Scenario::from_toml(&format!("seed = {seed}\n{text}")).unwrap();
             let outcome = run(scenario, false);
             assert_eq!(outcome.violations, []);
-            outcome.account().exemptions.contains_key(UNAWARE.text)
+            outcome.account.exemptions.contains_key(UNAWARE.text)
         }));
     }
 }

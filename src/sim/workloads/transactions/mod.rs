@@ -14,7 +14,6 @@ mod workload;
 
 use std::ops::Range;
 
-use peerage_core::api::Capability;
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -139,9 +138,7 @@ impl ClientFamily for Transactions {
         }
         if self.take_replies(io, index) && !pace::is_resting(io.env) {
             let random = &mut self.clients[index].random;
-            let has_lists =
-                io.truth.history.supports_since(Capability::OrderedCollections, io.env.now_us);
-            let operation = Operation::draw(random, &mut self.facts, io.env.now_us, has_lists);
+            let operation = Operation::draw(random, &mut self.facts, io.env.now_us);
             self.send(io, index, operation, false);
         }
         io.env.schedule(POLL_US, SimEvent::Client { client: self.clients[index].connection });

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use peerage_core::api::RequestId;
-use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::api::collection::Kind;
 use peerage_core::bounds::Bound;
 use peerage_core::hash::Key;
 use rand::RngExt as _;

@@ -81,12 +81,7 @@ pub(super) enum Next {
 
 impl Operation {
     /// A random operation. A write is noted as unknown until its replies say more.
-    pub(super) fn draw(
-        random: &mut Xoshiro256PlusPlus,
-        facts: &mut Facts,
-        now_us: u64,
-        has_lists: bool,
-    ) -> Self {
+    pub(super) fn draw(random: &mut Xoshiro256PlusPlus, facts: &mut Facts, now_us: u64) -> Self {
         let collection = COLLECTIONS[random.random_range(0..COLLECTIONS.len())];
         let is_group = matches!(collection, Collection::Group(_));
         let fresh = facts.next_number();
@@ -96,8 +91,7 @@ impl Operation {
                 && member.removed.is_none()
         };
         let old = facts.members.iter_mut().filter(|(_, member)| is_removable(member)).nth(2);
-        let kinds = if has_lists { 28 } else { 20 };
-        let (method, number) = match (random.random_range(0..kinds), old) {
+        let (method, number) = match (random.random_range(0..28), old) {
             (0..4, _) => return Self::Read(collection),
             (4..7, _) => return Self::Watch,
             (7..10, _) => return Self::Prepare(fresh),

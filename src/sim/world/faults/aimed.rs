@@ -10,7 +10,7 @@ use peerage_core::marks::NAMES;
 use rand::RngExt as _;
 
 use crate::machines::{Env, Family, SimEvent};
-use crate::scenario::faults::{Aim, Blow, Fault, NodeFault, RingStep};
+use crate::scenario::faults::{Aim, Blow, Fault, NodeFault};
 use crate::scenario::{Action, Place, Step};
 use crate::world::World;
 
@@ -38,7 +38,7 @@ impl Aims {
 
     /// The random fault that waits for this point, if any, and since when it has waited.
     fn drawn(&self, env: &Env, point: usize) -> Option<(u64, Aim)> {
-        let every_us = Some(env.options.log.extras.aim_every_us).filter(|&us| us > 0)?;
+        let every_us = Some(env.options.aim_every_us).filter(|&us| us > 0)?;
         let mut rng = env.rng.at(Family::Process, 0, self.struck_us, STREAM);
         let since_us = self.struck_us + rng.random_range(1..2 * every_us);
         let hits_max = [4, 16, 64, 256][rng.random_range(0..4)];
@@ -66,7 +66,7 @@ impl World {
             self.strike(place, aim, true);
         }
         if let Some((at_us, aim)) = self.aims.drawn(&self.env, point) {
-            let fault = Fault::Node(place, NodeFault::Ring(RingStep::Aim(aim)));
+            let fault = Fault::Node(place, NodeFault::Aim(aim));
             self.env.books.plan(fault.word(), false);
             self.env.recorded.push(Step { at_us, action: Action::Fault(fault) });
             self.aims.struck_us = self.env.elapsed_us();
@@ -103,10 +103,10 @@ mod tests {
         let text = "name = \"aims\"\nduration = \"4s\"\n\
                     [random]\nclients = 2\nops_per_s = 20\naim_every = \"300ms\"\n";
         let first = run(Scenario::from_toml(text).unwrap(), false);
-        let strikes = first.trace.account.faults["aim"];
+        let strikes = first.account.faults["aim"];
         assert!(strikes.injected >= 2, "{strikes:?}");
         let second = run(Scenario::from_toml(&first.to_scenario().to_toml()).unwrap(), false);
-        assert_eq!(second.trace.account.faults["aim"], strikes);
+        assert_eq!(second.account.faults["aim"], strikes);
         assert_eq!(second.trace.hash(), first.trace.hash());
     }
 

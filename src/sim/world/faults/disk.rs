@@ -32,7 +32,7 @@ impl Disks<'_> {
                 host.disk_faults.is_error_armed = true;
             }
             DiskFault::Death(death) => host.disk_faults.deaths.push_back(death),
-            DiskFault::Astray(astray) => host.disk_faults.astray = Some(astray),
+            DiskFault::BadWrite(astray) => host.disk_faults.astray = Some(astray),
             DiskFault::LoseFile => return self.lose_file(place),
             DiskFault::Full { room, span_us } => {
                 self.env.tally.disks_full += 1;
@@ -57,7 +57,7 @@ impl Disks<'_> {
                 *until_us = (now_us + span_us).max(*until_us);
             }
         }
-        !matches!(fault, DiskFault::Error(_) | DiskFault::Death(_) | DiskFault::Astray(_))
+        !matches!(fault, DiskFault::Error(_) | DiskFault::Death(_) | DiskFault::BadWrite(_))
     }
 
     /// Counts a directory operation on `file`, which may trigger a pending crash.
@@ -303,11 +303,11 @@ impl Planner<'_> {
         vec![(0, Fault::Disk(place, DiskFault::Error(nth)))]
     }
 
-    pub(super) fn draw_astray(&mut self) -> Plan {
+    pub(super) fn draw_bad_write(&mut self) -> Plan {
         let place = self.draw_bad_disk();
         let lost = self.rng.random();
         let astray = if lost { BadWrite::Lost } else { BadWrite::Misdirected };
-        vec![(0, Fault::Disk(place, DiskFault::Astray(astray)))]
+        vec![(0, Fault::Disk(place, DiskFault::BadWrite(astray)))]
     }
 
     /// Identical nodes fill up together, so sometimes most disks are full until space is freed.

@@ -24,32 +24,33 @@ pub(crate) enum Resource {
 impl Planner<'_> {
     /// Adds the steps, late in the run, so that the workloads have stored data by then.
     pub(super) fn draw_full_join(&self, steps: &mut Vec<Step>) {
-        if !self.options.log.extras.full_join {
+        if !self.options.full_join {
             return;
         }
         let (mut rng, span_us) = (self.streams.stream("full join"), self.options.duration_us);
         for place in 0..self.options.nodes {
-            let (percent, step) = if place >= self.options.founders() {
-                (rng.random_range(75..95), RingStep::Join)
+            let (percent, fault) = if place >= self.options.founders() {
+                (rng.random_range(75..95), NodeFault::Ring(RingStep::Join))
             } else if rng.random() {
-                (rng.random_range(60..90), RingStep::DiskStaysFull)
+                (rng.random_range(60..90), NodeFault::DiskStaysFull)
             } else {
-                (rng.random_range(60..90), RingStep::MemoryStaysFull)
+                (rng.random_range(60..90), NodeFault::MemoryStaysFull)
             };
             let at_us = span_us * percent / 100;
-            if step == RingStep::Join {
+            if fault == NodeFault::Ring(RingStep::Join) {
                 let start = Action::Fault(Fault::Start(place));
                 steps.retain(|it| it.at_us > at_us || it.action != start);
             }
-            let action = Action::Fault(Fault::Node(place, NodeFault::Ring(step)));
+            let action = Action::Fault(Fault::Node(place, fault));
             steps.push(Step { at_us, action });
         }
     }
 }
 
 impl World {
-    /// Fills a node until the joins of the run have been checked.
-    pub(super) fn keep_full(&mut self, place: Place, resource: Resource) {
+    /// Fills a node until the joins of the run have been checked. Returns whether it is running.
+    pub(super) fn keep_full(&mut self, place: Place, resource: Resource) -> bool {
+        self.operator.has_commands = true;
         self.operator.kept_full.insert(place, resource);
         match resource {
             Resource::Disk => {
@@ -58,6 +59,7 @@ impl World {
             }
             Resource::Memory => self.with(place, |it, _, out| it.set_memory_full(true, out)),
         }
+        self.hosts[place].process.is_some()
     }
 
     pub(crate) fn refill(&mut self) {

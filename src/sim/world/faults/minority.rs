@@ -18,7 +18,7 @@ const GAP_US: u64 = 500_000;
 
 impl Planner<'_> {
     pub(super) fn draw_broken_minorities(&mut self, steps: &mut Vec<Step>) {
-        if !self.options.log.extras.broken_minority || self.options.nodes < 3 {
+        if !self.options.broken_minority || self.options.nodes < 3 {
             return;
         }
         self.rng = self.streams.stream("minority");
@@ -33,7 +33,7 @@ impl Planner<'_> {
 
     fn draw_spell(&mut self) -> Plan {
         let mut places: Vec<Place> = (0..self.options.nodes).collect();
-        let hits_primary = self.options.log.mode == Mode::PrimarySecondary && self.rng.random();
+        let hits_primary = self.options.mode == Mode::PrimarySecondary && self.rng.random();
         places[usize::from(hits_primary)..].shuffle(&mut self.rng);
         let (few, most) = places.split_at(self.rng.random_range(1..=(places.len() - 1) / 2));
         let links = few.iter().flat_map(|&one| most.iter().map(move |&other| (one, other)));

@@ -18,7 +18,6 @@ mod sickness;
 pub(crate) mod sites;
 #[cfg(test)]
 mod tests;
-mod upgrade;
 
 use peerage_core::store::FileName;
 
@@ -27,7 +26,7 @@ use crate::machines::Family;
 use crate::machines::clock::WallClock;
 use crate::machines::host::ActiveDiskFaults;
 use crate::oracle::catch_up::CatchUp;
-use crate::scenario::faults::{Fault, LinkFault, NodeFault, RingStep};
+use crate::scenario::faults::{Fault, LinkFault, NodeFault};
 use crate::trace::payload;
 pub(super) use aimed::Aims;
 pub(crate) use operator::Operator;
@@ -77,23 +76,22 @@ impl World {
     #[expect(clippy::needless_pass_by_value, reason = "callers build the fault in place")]
     pub(crate) fn on_fault(&mut self, fault: Fault) -> bool {
         // Aiming leaves no trace, because a random run learns of the step only when it strikes.
-        if let Fault::Node(place, NodeFault::Ring(RingStep::Aim(aim))) = fault {
-            self.aims.arm(place, aim);
-            return false;
+        if let Fault::Node(place, aim @ NodeFault::Aim(_)) = fault {
+            return self.on_node_fault(place, aim);
         }
         let text = format!("{fault:?}");
         self.env.trace.note(self.env.now_us, None, "fault", text.as_bytes(), || text.clone());
         self.env.trace.explain(|| payload::fault(&fault));
         // A reload harms nothing, so the watches over earlier faults go on.
-        if let Fault::Node(place, NodeFault::Ring(step @ RingStep::Reload(..))) = fault {
-            return self.on_ring_step(place, step);
+        if let Fault::Node(place, reload @ NodeFault::Reload(..)) = fault {
+            return self.on_node_fault(place, reload);
         }
         if !matches!(fault, Fault::Client(..) | Fault::Node(_, NodeFault::Bucket(_))) {
             self.end_clone();
         }
         self.truth.sample_health(&self.env, &self.hosts);
         self.catch_up = CatchUp::after(&fault, &self.truth, &self.hosts)
-            .filter(|_| !self.env.options.log.extras.is_rehearsal);
+            .filter(|_| !self.env.options.is_rehearsal);
         let is_injected = self.apply_fault(fault.clone());
         self.env.keep_cuts();
         self.truth.sample_health(&self.env, &self.hosts);

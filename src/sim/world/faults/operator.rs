@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use peerage_core::cluster::Layout;
 use peerage_core::cluster::ring::Command;
-use peerage_core::cluster::{Layout, LayoutRingExt};
 use peerage_core::limits::REPLICAS_MAX;
 use rand::seq::IndexedRandom as _;
 use sha2::{Digest as _, Sha256};
@@ -93,16 +93,7 @@ impl Operator {
                 truth.budget.spared += 1;
                 None
             }
-            RingStep::Join
-            | RingStep::Stop
-            | RingStep::FullMemory(_)
-            | RingStep::Reload(..)
-            | RingStep::Aim(_)
-            | RingStep::RestoreWithFlag
-            | RingStep::DiskStaysFull
-            | RingStep::MemoryStaysFull
-            | RingStep::LoseSite
-            | RingStep::Upgrade => None,
+            RingStep::Join | RingStep::LoseSite => None,
         }
     }
 

@@ -7,7 +7,7 @@ use crate::world::World;
 impl World {
     /// Runs from the start of the workload to its end.
     pub(crate) fn run_workload(&mut self) {
-        let Outage { at_us, running_us, paused_us, .. } = self.env.options.log.extras.outage;
+        let Outage { at_us, running_us, paused_us, .. } = self.env.options.outage;
         let (duration_us, span_us) = (self.env.options.duration_us, running_us + paused_us);
         let end_us = self.env.now_us + duration_us + span_us;
         if span_us > 0 {

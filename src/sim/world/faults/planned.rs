@@ -27,10 +27,10 @@ impl World {
                 return self.truth.budget.spared += 1;
             }
             if let Fault::Node(place, fault @ NodeFault::Restore) = &mut planned.fault
-                && !self.env.options.log.extras.absent_witness
+                && !self.env.options.absent_witness
                 && !process::is_detected_in_time(&self.hosts, *place)
             {
-                *fault = NodeFault::Ring(RingStep::RestoreWithFlag);
+                *fault = NodeFault::RestoreWithFlag;
             }
             self.env.recorded.push(Step { at_us, action: Action::Fault(planned.fault.clone()) });
         }
@@ -52,7 +52,7 @@ impl World {
         if hosts.clone_place().is_some() {
             false
         } else if let NodeFault::Clone(of) = fault {
-            env.options.log.extras.absent_witness || process::may_clone(env, hosts, place, of)
+            env.options.absent_witness || process::may_clone(env, hosts, place, of)
         } else if fault == NodeFault::Ring(RingStep::LoseSite) {
             self.may_lose_site(truth.sites.of(place))
         } else if fault == NodeFault::Ring(RingStep::ForceRemove) {

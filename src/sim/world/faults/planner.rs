@@ -42,7 +42,7 @@ impl<'a> Planner<'a> {
         let delay = |place| self.streams.at(Family::Process, place, 0, 0).random_range(0..100_000);
         let mut plan: Plan = (0..founders).map(|it| (delay(it), Fault::Start(it))).collect();
         let mut at_us = 0;
-        for index in 0..self.options.birth_crashes {
+        for index in 0..self.options.bootstrap_crashes {
             let mut rng = self.streams.at(Family::Process, index, 0, 1);
             let place = rng.random_range(0..founders);
             at_us += rng.random_range(BOOTSTRAP_US / 2..2 * BOOTSTRAP_US);
@@ -56,7 +56,7 @@ impl<'a> Planner<'a> {
 
     /// Crashes, power losses and network partitions during bootstrap.
     pub(crate) fn draw_bootstrap_faults(mut self) -> Plan {
-        let (mut plan, span_us) = (Plan::new(), self.options.birth_trouble_us);
+        let (mut plan, span_us) = (Plan::new(), self.options.bootstrap_faults_us);
         for _ in 0..self.rng.random_range(1..6_u8) {
             let at_us = self.rng.random_range(0..span_us);
             let faults = match self.rng.random_range(0..4_u8) {
@@ -90,7 +90,7 @@ impl<'a> Planner<'a> {
     pub(crate) fn draw_faults(&mut self) -> Vec<Step> {
         let (options, span_us) = (self.options, self.options.duration_us);
         let mut steps = Vec::new();
-        let families: [(&str, u64, Draw<'a>); 23] = [
+        let families: [(&str, u64, Draw<'a>); 22] = [
             ("crash", options.crash_every_us, Self::draw_crash),
             ("power", options.power_every_us, Self::draw_power_loss),
             ("partition", options.partition_every_us, Self::draw_partition),
@@ -103,16 +103,15 @@ impl<'a> Planner<'a> {
             ("layout", options.layout_every_us, Self::draw_bucket),
             ("rot", options.rot_every_us, Self::draw_rot),
             ("disk error", options.disk_error_every_us, Self::draw_disk_error),
-            ("astray", options.astray_every_us, Self::draw_astray),
+            ("astray", options.bad_write_every_us, Self::draw_bad_write),
             ("disk full", options.disk_full_every_us, Self::draw_disk_full),
             ("slow disk", options.slow_disk_every_us, Self::draw_slow_disk),
             ("ring", options.ring_every_us, Self::draw_ring_change),
-            ("stop", options.log.extras.stop_every_us, Self::draw_stop),
-            ("sickness", options.log.extras.sickness_every_us, Self::draw_sickness),
-            ("site cut", options.log.extras.site_cut_every_us, Self::draw_site_cut),
-            ("site change", options.log.extras.site_change_every_us, Self::draw_site_change),
-            ("upgrade", options.log.extras.upgrade_every_us, Self::draw_upgrade),
-            ("reload", options.log.extras.reload_every_us, Self::draw_reload),
+            ("stop", options.stop_every_us, Self::draw_stop),
+            ("sickness", options.sickness_every_us, Self::draw_sickness),
+            ("site cut", options.site_cut_every_us, Self::draw_site_cut),
+            ("site change", options.site_change_every_us, Self::draw_site_change),
+            ("reload", options.reload_every_us, Self::draw_reload),
             ("client", options.client_every_us, Self::draw_client_fault),
         ];
         for (name, every_us, draw) in families.into_iter().filter(|family| family.1 > 0) {

@@ -7,20 +7,21 @@
 
 use peerage_core::api::BucketChange;
 use peerage_core::bounds::Bound;
-use peerage_core::cluster::message::Extent;
-use peerage_core::cluster::{self, LayoutRingExt, Restored};
+use peerage_core::cluster::WalPosition;
+use peerage_core::cluster::{self, Restored};
 use peerage_core::hash::PartitionId;
 use peerage_core::limits::CHANGE_TIMEOUT_MS;
 use rand::RngExt as _;
 
 use super::Planner;
+use super::growth::Resource;
 use super::planner::Plan;
 use crate::machines::process::CORRUPT_PROMISES;
 use crate::machines::{Env, Host, Hosts, Process, SimDisk};
 use crate::oracle::GroundTruth;
 use crate::oracle::rollbacks::CopyKind;
 use crate::scenario::Place;
-use crate::scenario::faults::{DiskFault, Fault, NodeFault, RingStep};
+use crate::scenario::faults::{DiskFault, Fault, NodeFault};
 use crate::trace::excuses::{Cause, Reason};
 use crate::world::World;
 
@@ -58,18 +59,34 @@ impl World {
             NodeFault::Wipe => return self.replace_disk(place, SimDisk::default()),
             NodeFault::Backup => {
                 let process = self.hosts[place].process.as_ref();
-                let extent = process.map_or_else(Extent::default, Process::extent);
+                let extent = process.map_or_else(WalPosition::default, Process::extent);
                 self.hosts[place].backup = Some((self.hosts[place].disk.clone(), extent));
                 self.truth.ledger.note_backup(place);
                 self.truth.history.rollbacks.note_backup(place, now_us);
             }
             NodeFault::Restore => return self.restore(place, None),
-            NodeFault::Ring(RingStep::RestoreWithFlag) => {
-                return self.restore(place, Some(Restored::InTime));
-            }
+            NodeFault::RestoreWithFlag => return self.restore(place, Some(Restored::InTime)),
             NodeFault::Clone(of) => {
                 self.clone_directory(place, of);
                 return self.hosts[place].original.is_some();
+            }
+            NodeFault::Stop => {
+                self.begin_stop(place);
+                return self.hosts[place].process.is_some();
+            }
+            NodeFault::FullMemory(span_us) => {
+                self.fill_memory(place, span_us);
+                return self.hosts[place].process.is_some();
+            }
+            NodeFault::DiskStaysFull => return self.keep_full(place, Resource::Disk),
+            NodeFault::MemoryStaysFull => return self.keep_full(place, Resource::Memory),
+            NodeFault::Reload(memory_mib, rate) => {
+                self.with(place, |process, _, out| process.reload(memory_mib, rate, out));
+                return self.hosts[place].process.is_some();
+            }
+            NodeFault::Aim(aim) => {
+                self.aims.arm(place, aim);
+                return false;
             }
             NodeFault::Ring(step) => return self.on_ring_step(place, step),
         }
@@ -157,7 +174,7 @@ impl World {
         };
         // The extent of a backup of a stopped node is not known.
         let has_witness =
-            holds != Extent::default() && witnesses(&self.hosts, place, holds).any(is_replica);
+            holds != WalPosition::default() && witnesses(&self.hosts, place, holds).any(is_replica);
         if !self.replace_disk(place, copy) {
             return false;
         }
@@ -235,7 +252,7 @@ fn has_patient_check() -> bool {
 }
 
 /// The running hosts that durably know that a node has held more than `holds`.
-fn witnesses(hosts: &Hosts, place: Place, holds: Extent) -> impl Iterator<Item = &Host> {
+fn witnesses(hosts: &Hosts, place: Place, holds: WalPosition) -> impl Iterator<Item = &Host> {
     let node = hosts[place].node;
     hosts
         .iter()
@@ -254,7 +271,7 @@ pub(super) fn may_replace_disk(truth: &GroundTruth, hosts: &Hosts, place: Place)
     let needed = if truth.ring.departing.is_empty() { 1 } else { hosts.len() - 1 };
     truth.budget.may_damage(place, truth.fewest_copies(hosts, place, None))
         && !hosts[place].settings.seeds.is_empty()
-        && witnesses(hosts, place, Extent::default()).count() >= needed
+        && witnesses(hosts, place, WalPosition::default()).count() >= needed
 }
 
 impl Planner<'_> {

@@ -6,13 +6,13 @@ use rand::RngExt as _;
 
 use super::Planner;
 use super::planner::Plan;
-use crate::scenario::faults::{Fault, NodeFault, RingStep};
+use crate::scenario::faults::{Fault, NodeFault};
 
 impl Planner<'_> {
     pub(super) fn draw_reload(&mut self) -> Plan {
         let memory_mib = [64, 128, 1_024, 65_536][self.rng.random_range(0..4)];
         let sync_kib_per_s = [1_024, 16_384, 262_144][self.rng.random_range(0..3)];
-        let step = RingStep::Reload(memory_mib, sync_kib_per_s);
-        vec![(0, Fault::Node(self.draw_place(), NodeFault::Ring(step)))]
+        let reload = NodeFault::Reload(memory_mib, sync_kib_per_s);
+        vec![(0, Fault::Node(self.draw_place(), reload))]
     }
 }

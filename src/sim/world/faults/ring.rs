@@ -4,12 +4,10 @@
 //! After the faults every change must finish, and then all such hosts join, so the final checks
 //! always see a cluster of every host.
 
-use peerage_core::api::Capability;
 use peerage_core::cluster::message::CODE_REMOVED;
 use peerage_core::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
 use rand::RngExt as _;
 
-use super::growth::Resource;
 use super::planner::Plan;
 use super::{Planner, operator};
 use crate::machines::SimEvent;
@@ -26,25 +24,9 @@ const REJOIN_US: u64 = 300_000;
 impl World {
     /// Returns whether the step has taken effect, or its command has reached a running node.
     pub(crate) fn on_ring_step(&mut self, place: Place, step: RingStep) -> bool {
-        if self.awaits_upgrade(step) {
-            return false;
-        }
-        self.operator.has_commands |= !matches!(
-            step,
-            RingStep::Upgrade | RingStep::Stop | RingStep::FullMemory(_) | RingStep::Reload(..)
-        );
+        self.operator.has_commands = true;
         match step {
-            RingStep::Aim(aim) => self.aims.arm(place, aim),
-            RingStep::Stop => self.begin_stop(place),
-            RingStep::FullMemory(span_us) => self.fill_memory(place, span_us),
-            RingStep::DiskStaysFull => self.keep_full(place, Resource::Disk),
-            RingStep::MemoryStaysFull => self.keep_full(place, Resource::Memory),
-            RingStep::Reload(memory, rate) => {
-                self.with(place, |process, _, out| process.reload(memory, rate, out));
-            }
-            RingStep::RestoreWithFlag => unreachable!("it is no command to the cluster"),
             RingStep::Join => self.join(place),
-            RingStep::Upgrade => return self.upgrade(place),
             RingStep::LoseSite => return self.lose_site(self.truth.sites.of(place)),
             RingStep::Replace if operator::may_lose(&self.truth, &self.hosts, place) => {
                 self.stop(place);
@@ -99,12 +81,6 @@ impl World {
 
     pub(crate) fn command(&mut self, command: Option<(Place, Command)>) {
         let Some((place, command)) = command else { return };
-        if (self.operator.is_forced || self.truth.ring.departing.len() > 1)
-            && matches!(command, Command::ForceRemove(_))
-            && !Capability::MajorityLosses.exists_at(self.truth.feature_level())
-        {
-            self.truth.ordered.note_unrecorded_loss(self.env.now_us);
-        }
         if matches!(command, Command::ForceRemove(_) | Command::RemoveSite { force: true, .. }) {
             self.truth.ordered.note_forced_removal(self.env.now_us);
         }

@@ -9,7 +9,7 @@ use super::planner::Plan;
 use crate::machines::events::Stopping;
 use crate::machines::{Process, SimEvent};
 use crate::scenario::Place;
-use crate::scenario::faults::{DiskFault, Fault, NodeFault, RingStep};
+use crate::scenario::faults::{DiskFault, Fault, NodeFault};
 use crate::world::World;
 
 /// The longest time that a stopping node takes to hand over.
@@ -50,7 +50,8 @@ impl World {
     pub(super) fn fill_memory(&mut self, place: Place, span_us: u64) {
         self.with(place, |process, _, out| process.set_memory_full(span_us > 0, out));
         if span_us > 0 {
-            self.env.schedule(span_us, SimEvent::Fault(step(place, RingStep::FullMemory(0))));
+            self.env
+                .schedule(span_us, SimEvent::Fault(Fault::Node(place, NodeFault::FullMemory(0))));
         }
     }
 
@@ -74,10 +75,11 @@ impl Planner<'_> {
         let back_us = HANDOVER_US + self.rng.random_range(100_000..2_000_000);
         let (other, second_us) =
             (self.draw_place(), back_us + self.rng.random_range(1_000..500_000));
-        let mut plan = vec![(0, step(place, RingStep::Stop)), (back_us, Fault::Start(place))];
+        let mut plan =
+            vec![(0, Fault::Node(place, NodeFault::Stop)), (back_us, Fault::Start(place))];
         let second = match self.rng.random_range(0..6_u8) {
             0 => Fault::Crash(other),
-            1 => step(other, RingStep::Stop),
+            1 => Fault::Node(other, NodeFault::Stop),
             2 => Fault::Disk(other, DiskFault::Stuck(2 * HANDOVER_US)),
             _ => return plan,
         };
@@ -87,21 +89,17 @@ impl Planner<'_> {
 
     /// One node is sick for longer than the availability oracle waits.
     pub(super) fn draw_sickness(&mut self) -> Plan {
-        let is_first_primary = self.options.log.mode == Mode::PrimarySecondary && self.rng.random();
+        let is_first_primary = self.options.mode == Mode::PrimarySecondary && self.rng.random();
         let place = if is_first_primary { 0 } else { self.draw_place() };
         let span_us = self.rng.random_range(10_000_000..14_000_000);
         let back = (span_us, Fault::Start(place));
         match self.rng.random_range(0..9_u8) {
             0 | 1 => vec![(0, Fault::Disk(place, DiskFault::Full { room: 0, span_us }))],
             2 | 3 => vec![(0, Fault::Disk(place, DiskFault::Stuck(span_us)))],
-            4 | 5 => vec![(0, step(place, RingStep::FullMemory(span_us)))],
+            4 | 5 => vec![(0, Fault::Node(place, NodeFault::FullMemory(span_us)))],
             6 => vec![(0, Fault::Pause(place, span_us))],
-            7 => vec![(0, step(place, RingStep::Stop)), back],
+            7 => vec![(0, Fault::Node(place, NodeFault::Stop)), back],
             _ => vec![(0, Fault::Crash(place)), back],
         }
     }
-}
-
-fn step(place: Place, step: RingStep) -> Fault {
-    Fault::Node(place, NodeFault::Ring(step))
 }

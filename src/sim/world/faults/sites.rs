@@ -3,7 +3,6 @@
 //! A lost site takes with it what no other site has stored. That is excused, unless a majority of
 //! another site was promised to have it.
 
-use peerage_core::cluster::LayoutRingExt;
 use peerage_core::hash::PartitionId;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
@@ -54,13 +53,13 @@ impl World {
         let is_informed = |it: Place| hosts[it].layout().is_some_and(|it| it.epoch == layout.epoch);
         let all = layout.replica_set(PartitionId(0));
         let lost = in_site(&truth.sites, layout, all, site).len();
-        let log = &env.options.log;
-        let uses_log = log.conditional > 0
-            || log.transactions > 0
-            || log.extras.racers > 0
-            || log.extras.spanning > 0
-            || log.extras.commands > 0
-            || log.extras.flooders > 0;
+        let options = &env.options;
+        let uses_log = options.conditional > 0
+            || options.transactions > 0
+            || options.racers > 0
+            || options.spanning > 0
+            || options.commands > 0
+            || options.flooders > 0;
         (1..all.len()).contains(&lost)
             && (2 * lost <= all.len() || !uses_log && truth.ordered.keys.is_empty())
             && !layout.is_changing()

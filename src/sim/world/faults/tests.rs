@@ -70,7 +70,7 @@ fn bit_rot_can_target_the_newest_record_its_header_or_its_sector() {
 #[test]
 fn a_lost_write_marks_its_disk_as_damaged() {
     let mut world = world();
-    world.on_fault(Fault::Disk(2, DiskFault::Astray(BadWrite::Lost)));
+    world.on_fault(Fault::Disk(2, DiskFault::BadWrite(BadWrite::Lost)));
     world.run_until(10_000_000);
     assert_eq!(world.env.tally.writes_astray, 1);
     assert_eq!(world.truth.budget.damaged, [2].into());

@@ -28,8 +28,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use peerage_core::api::Capability;
-
 use super::directory::listing::Point;
 use super::directory::records::{Op, link};
 use super::omission::{self, Omission};
@@ -279,12 +277,7 @@ impl<'a> Follower<'a> {
         let enough = if self.settings.once { 1 } else { client.node_count() };
         let is_foreign = !self.has_started && !cluster.is_empty() && strangers.len() >= enough;
         match chosen.and_then(|answer| Status::parse(&answer, cluster)) {
-            Ok(status) if self.has_started || Capability::Cuts.exists_at(status.feature_level) => {
-                Ok(status)
-            }
-            Ok(_) => Err(Obstacle::Permanent(Failure::Failed(String::from(
-                "a continuous backup needs feature level 5; run `peerage cluster upgrade`",
-            )))),
+            Ok(status) => Ok(status),
             Err(_) if is_foreign => Err(Obstacle::Permanent(Failure::Usage(format!(
                 "{} holds backups of cluster {cluster}, not of {other}; use another directory",
                 self.settings.directory.display()

@@ -137,10 +137,9 @@ impl ExistingKeys {
         let tolerance_ms = TTL_TOLERANCE.as_secs() * 1_000;
         match (current.expires_ms, expiry_ms(line, progress)) {
             (old, new) if is_equal && old == new => Action::Skip,
-            // A TTL starts again with each run.
-            (Some(old), Some(new)) if is_equal && new.saturating_add(tolerance_ms) >= old => {
-                Action::Write
-            }
+            // A TTL starts again with each run. To extend it loses nothing.
+            (Some(old), Some(new)) if is_equal && new > old => Action::Write,
+            (Some(old), Some(new)) if is_equal && old - new <= tolerance_ms => Action::Skip,
             _ => Action::Refuse,
         }
     }

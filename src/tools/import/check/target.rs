@@ -6,6 +6,7 @@ use std::time::Duration;
 use peerage_client::Call;
 use peerage_core::limits::PAGE_KEYS_MAX;
 
+use super::ExtraKeys;
 use crate::tools::client::{Client, ReadLevel, retry};
 use crate::tools::failure::Failure;
 use crate::tools::import::sink::Sink;
@@ -99,12 +100,22 @@ impl Target {
             sink.warn("the copy is incomplete, so keys that the source lacks were not looked for");
             return Ok(());
         }
+        let is_refused = sink.existing().policy.extra == ExtraKeys::Delete
+            && buckets.iter().all(|bucket| sink.ledger.count(bucket) == 0);
         for bucket in buckets {
+            let mut has_keys = false;
             self.for_each_key(bucket, |key| {
-                if !sink.ledger.has(bucket, &key) {
+                has_keys = true;
+                if !is_refused && !sink.ledger.has(bucket, &key) {
                     sink.put(Ok(Line::deletion(Some(bucket.clone()), key)));
                 }
             })?;
+            if is_refused && has_keys {
+                return Err(Failure::Failed(String::from(
+                    "the source has no keys, so it may be the wrong one or have lost its data, and \
+                     --delete-extra deleted nothing. To empty Peerage, use FLUSHALL or FLUSHDB.",
+                )));
+            }
         }
         Ok(())
     }

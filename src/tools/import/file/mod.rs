@@ -19,9 +19,7 @@
 //! A pipe with gzip or RDB is kept for that, in `TMPDIR` if it exceeds 32 MiB. Of any other pipe
 //! only the first 32 MiB of records are checked; a later error stops the import where it is.
 
-pub(super) mod array;
-pub(super) mod gzip;
-pub(super) mod object;
+pub(super) mod json;
 
 use std::collections::VecDeque;
 use std::io::{Cursor, Read};

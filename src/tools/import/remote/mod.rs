@@ -14,7 +14,6 @@ use rustls::ClientConfig;
 use super::check::{Counts, Target};
 use super::databases::Databases;
 use super::sink::Sink;
-use crate::tools::client::parse_addr;
 use crate::tools::failure::Failure;
 use crate::tools::host::Host;
 use crate::tools::json_lines::Values;
@@ -22,6 +21,9 @@ use crate::tools::text::printable_cut;
 use connection::Connection;
 use redis::Redis;
 pub(crate) use redis::{CutOver, Login, Reply, Server};
+
+/// The usual port of both kinds of server.
+const PORT: u16 = 6379;
 
 /// A server to copy from.
 pub(super) trait Remote {
@@ -61,29 +63,29 @@ impl Url {
         let wrong = || {
             Failure::Usage(String::from(
                 "--from takes redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], the same with \
-                 rediss:// for TLS, or kvdb://HOST[:PORT]",
+                 rediss:// for TLS, or kvdb://HOST[:PORT]. In a password, write /, ? and # as \
+                 %2F, %3F and %23",
             ))
         };
-        let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
-        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let (host, database) = rest.split_once('/').unwrap_or((rest, ""));
-        let has_tls = scheme.eq_ignore_ascii_case("rediss");
-        let is_redis = has_tls || scheme.eq_ignore_ascii_case("redis");
-        let is_kvdb =
-            scheme.eq_ignore_ascii_case("kvdb") && login.is_empty() && database.is_empty();
-        if !is_redis && !is_kvdb {
+        let url = url::Url::parse(text).ok().ok_or_else(wrong)?;
+        let decoded = |part: &str| (!part.is_empty()).then(|| percent_decode_str(part).collect());
+        // As in redis-cli, a login without a colon is a password.
+        let (user, password) =
+            url.password().map_or(("", url.username()), |it| (url.username(), it));
+        let database = url.path().strip_prefix('/').filter(|number| !number.is_empty());
+        let is_redis = matches!(url.scheme(), "redis" | "rediss");
+        let is_kvdb = url.scheme() == "kvdb" && password.is_empty() && database.is_none();
+        if !is_redis && !is_kvdb || url.query().or(url.fragment()).is_some() {
             return Err(wrong());
         }
-        let (user, password) = login.split_once(':').unwrap_or(("", login));
-        let decoded = |part: &str| (!part.is_empty()).then(|| percent_decode_str(part).collect());
-        let database = (!database.is_empty()).then(|| database.parse()).transpose();
+        let port = url.port().unwrap_or(PORT);
         Ok(Self {
             is_redis,
-            has_tls,
-            addr: parse_addr(host).ok().ok_or_else(wrong)?,
+            has_tls: url.scheme() == "rediss",
+            addr: format!("{}:{port}", url.host_str().ok_or_else(wrong)?),
             user: decoded(user),
             password: decoded(password),
-            database: database.ok().ok_or_else(wrong)?,
+            database: database.map(str::parse).transpose().ok().ok_or_else(wrong)?,
         })
     }
 
@@ -152,7 +154,12 @@ mod tests {
         assert_eq!((url.user.unwrap(), url.password.unwrap()), (b"ada".into(), b"p@ss".into()));
         let url = Url::parse("kvdb://localhost/").unwrap();
         assert_eq!((url.is_redis, url.addr.as_str()), (false, "localhost:6379"));
-        for wrong in ["localhost:1", "https://h", "redis://", "redis://:secret@h/x", "kvdb://h/1"] {
+        let url = Url::parse("REDISS://p@ss@[::1]").unwrap();
+        assert_eq!((url.has_tls, url.addr.as_str()), (true, "[::1]:6379"));
+        assert_eq!((url.user, url.password.unwrap()), (None, b"p@ss".into()));
+        let wrong = "localhost:1 https://h redis:// redis://:secret@h/x kvdb://h/1 \
+                     redis://:a/secret@h redis://ada:1#secret@h redis://secret/1@h";
+        for wrong in wrong.split(' ') {
             let failure = Url::parse(wrong).unwrap_err();
             assert!(
                 matches!(failure, Failure::Usage(_)) && !failure.to_string().contains("secret"),

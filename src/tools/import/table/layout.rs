@@ -57,7 +57,8 @@ impl Layout {
         let is_filler = |byte: &u8| byte.is_ascii_whitespace() || delimiters.contains(byte);
         let lines = (1..).zip(lines(sample)).filter(|(_, (line, _))| !line.iter().all(is_filler));
         let mut candidates = Vec::new();
-        let mut widest: (usize, &[u8]) = (0, b"");
+        // The line is named only by its number, because a file of another kind may hold a secret.
+        let mut widest = (0, 1);
         for (title_lines, (top_lines, (line, end))) in lines.take(TITLE_LINES_MAX + 1).enumerate() {
             if !options.has_header {
                 return Self::without_header(line, delimiters, options);
@@ -73,7 +74,7 @@ impl Layout {
             };
             for &delimiter in delimiters {
                 let (names, is_padded) = split(line, delimiter, options.quotes);
-                widest = if names.len() > widest.0 { (names.len(), line) } else { widest };
+                widest = if names.len() > widest.0 { (names.len(), top_lines) } else { widest };
                 candidates.push(Self { delimiter, is_padded, names, ..top.clone() });
             }
         }
@@ -93,10 +94,10 @@ impl Layout {
             return first.clone().with_columns(key, value, options);
         }
         Err(format!(
-            "it is not JSON, and no header names the columns {key:?} and {value:?} (the widest \
-             line is: {}). Name the key with --key-column, and add --value-column unless rows are \
-             to be stored whole; if there is no header, add --no-header and give their numbers",
-            printable_cut(widest.1, 200)
+            "it is not JSON, and no header names the columns {key:?} and {value:?} (line {} is \
+             the widest). Name the key with --key-column, and add --value-column unless rows \
+             are to be stored whole; if there is no header, add --no-header and give their numbers",
+            widest.1
         ))
     }
 
@@ -145,6 +146,9 @@ impl Layout {
         let named = |column: Column<'_>| column.named().map(|name| self.column(name)).transpose();
         (self.ttl, self.bucket) = (named(options.schema.ttl)?, named(options.schema.bucket)?);
         let Some(value) = value else {
+            if options.schema.ttl == Column::Usual {
+                self.expiry = self.optional_column(EXPIRY_FIELD)?;
+            }
             self.form = options.form.or(Some(Form::Json));
             self.notes.extend(options.form.is_none().then(|| record::note(&self.names[self.key])));
             return self.with_field_names();
@@ -177,7 +181,7 @@ impl Layout {
         let is_unused = |it: &usize| !used.contains(&Some(*it)) && !self.names[*it].is_empty();
         let unused: Vec<&str> =
             (0..self.width).filter(is_unused).map(|it| &*self.names[it]).collect();
-        if !unused.is_empty() && options.schema.value.is_none() {
+        if !unused.is_empty() {
             let names = printable_cut(unused.join(", ").as_bytes(), 200);
             self.notes.push(format!("ignored the columns {names}; --records stores rows whole"));
         }

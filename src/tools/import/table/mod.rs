@@ -8,7 +8,7 @@ use std::io::{self, BufRead, Read};
 use std::rc::Rc;
 
 use csv::{ByteRecord, Reader, ReaderBuilder, Terminator};
-use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::api::collection::Kind;
 
 use super::input::{Input, Meter};
 use super::record;
@@ -134,7 +134,7 @@ impl Table {
         if let Some(form) = layout.form {
             let record = Record { key: key.as_bytes().into(), value: self.whole(cells)? };
             let line = Line::checked(record, optional(layout.ttl), optional(layout.bucket))?;
-            return Ok(Line { kind: form.kind(), ..line });
+            return Line { kind: form.kind(), ..line }.with_expiry(optional(layout.expiry));
         }
         let value = cells.get(layout.value).ok_or("missing value")?;
         let record =

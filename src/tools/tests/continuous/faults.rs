@@ -1,6 +1,6 @@
 //! What can go wrong around a continuous backup.
 
-use peerage_sim::{DiskFault, Fault, NodeFault, RingStep, Unsynced};
+use peerage_sim::{DiskFault, Fault, NodeFault, Unsynced};
 
 use super::cluster::Simulation;
 
@@ -62,7 +62,7 @@ impl Trouble {
     /// Begins or ends the part that concerns the three nodes.
     pub(super) fn switch(self, simulation: &mut Simulation, place: usize, is_on: bool) {
         let (next, last) = ((place + 1) % 3, (place + 2) % 3);
-        let memory = |span_us| Fault::Node(place, NodeFault::Ring(RingStep::FullMemory(span_us)));
+        let memory = |span_us| Fault::Node(place, NodeFault::FullMemory(span_us));
         let clocks = |skew_ms| (0..3).map(|place| Fault::Clock(place, skew_ms)).collect();
         let cut =
             |groups: [Vec<usize>; 2]| [vec![Fault::Partition(groups.into())], vec![Fault::Heal]];

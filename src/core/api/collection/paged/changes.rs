@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::page::{Child, Growth, Page};
 use super::{Cell, Loaded, Miss, PageSource, Paged, Path, Place, root};
 use crate::api::collection::Tree;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 /// The bytes that the deletion of a page counts as.
 const DELETION_BYTES: usize = 64;
@@ -94,7 +94,7 @@ impl Paged {
             (false, false) => Growth::Middle,
         };
         let leaf = self.splice_leaf(path, usize::from(replaces), Some(cell));
-        let is_stale = path.len() > 2 && planted(ExtraBug::TreeCountNotUpdated);
+        let is_stale = path.len() > 2 && planted(Bug::TreeCountNotUpdated);
         let path = &path[usize::from(is_stale)..];
         if leaf.bytes <= self.page_bytes {
             self.update_ancestors(path, leaf);

@@ -1,10 +1,10 @@
 //! The head of a paged collection, which is the value of its key, and the names of its pages.
 //!
-//! From feature level 3 on, the payload of a collection is a head if it starts with the bytes
-//! `80 00`. Varints follow: the two numbers of the generation, the version, the bytes of all pairs,
-//! the number of pairs in each of six trees, and four counters of changes for scans (added,
-//! removed, moved at the front in zigzag form, changed in the middle). The trees are the sequences
-//! of the inline form; a hash or set has one, with empty values in a set.
+//! The payload of a collection is a head if it starts with the bytes `80 00`. Varints follow: the
+//! two numbers of the generation, the version, the bytes of all pairs, the number of pairs in each
+//! of six trees, and four counters of changes for scans (added, removed, moved at the front in
+//! zigzag form, changed in the middle). The trees are the sequences of the inline form; a hash or
+//! set has one, with empty values in a set.
 //!
 //! The key of a page is its generation and its number, as three big-endian u64. Its token is that
 //! of an ordinary key, reduced to the range of its partition without the first token.
@@ -22,7 +22,7 @@
 //! length, then the bytes). The second lists pages that are to be deleted with everything below
 //! them.
 //!
-//! Feature level 4 adds three forms:
+//! There are three more forms:
 //!
 //! * A page may have a *patch*, whose number is the page's plus 2^62. It holds the CRC32C of the
 //!   stored page, then splices that apply in order: three varints (offset, bytes removed, bytes

@@ -19,26 +19,22 @@ const SCAN_COST: usize = 2;
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("bitcount", -2, count)
-        .since(3)
         .says("key [start end [BYTE|BIT]]", "returns the number of set bits in a value"),
-    write("bitfield", -2, fields::run).since(3).says(
+    write("bitfield", -2, fields::run).says(
         "key [GET type offset] [SET type offset value] [INCRBY type offset increment] \
          [OVERFLOW WRAP|SAT|FAIL]",
         "reads and writes integers of any width within a value",
     ),
     read("bitfield_ro", -2, fields::run)
-        .since(3)
         .says("key [GET type offset ...]", "like BITFIELD, but only reads"),
-    write("bitop", -4, combine).keys(2, -1, 1).since(3).says(
+    write("bitop", -4, combine).keys(2, -1, 1).says(
         "AND|OR|XOR|NOT destination key [key ...]",
         "stores a bitwise combination of values; returns its length",
     ),
     read("bitpos", -3, position)
-        .since(3)
         .says("key bit [start [end [BYTE|BIT]]]", "returns the offset of the first 0 or 1"),
-    read("getbit", 3, get).since(3).says("key offset", "returns one bit of a value"),
+    read("getbit", 3, get).says("key offset", "returns one bit of a value"),
     write("setbit", 4, set)
-        .since(3)
         .says("key offset bit", "changes one bit of a value; returns the old bit"),
 ];
 

@@ -20,15 +20,12 @@ const SKETCH_STEPS: u64 = 1_000;
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("pfadd", -2, add)
-        .since(3)
         .says("key [element ...]", "adds elements to a HyperLogLog; returns whether it changed"),
     read("pfcount", -2, count)
         .keys(1, -1, 1)
-        .since(3)
         .says("key [key ...]", "estimates the distinct elements of HyperLogLogs together"),
     write("pfmerge", -2, merge)
         .keys(1, -1, 1)
-        .since(3)
         .says("destination [key ...]", "adds HyperLogLogs to another"),
 ];
 

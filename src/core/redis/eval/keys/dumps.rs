@@ -11,8 +11,8 @@ use crate::redis::{Arguments, Refusal, Value, aborted, error, syntax_error};
 const PAIR_STEPS: u64 = 12;
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    read("dump", 2, serialize).since(5).says("key", "returns a value in the RDB format of Redis"),
-    write("restore", -4, restore).since(5).says(
+    read("dump", 2, serialize).says("key", "returns a value in the RDB format of Redis"),
+    write("restore", -4, restore).says(
         "key ttl-ms payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]",
         "stores what DUMP returned here or in Redis; ignores IDLETIME and FREQ",
     ),

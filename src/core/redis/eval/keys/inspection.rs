@@ -10,12 +10,10 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[MEMORY, OBJECT];
 const MEMORY: Command = read("memory", -2, memory)
     .keys(2, 2, 1)
     .with(subcommands::MEMORY)
-    .since(3)
     .says("subcommand [argument ...]", "returns the size of a key");
 const OBJECT: Command = read("object", -2, object)
     .keys(2, 2, 1)
     .with(subcommands::OBJECT)
-    .since(3)
     .says("subcommand [argument ...]", "describes how a key is stored");
 
 fn object(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::api::FaultReason;
+use crate::api::Rerun;
 use crate::api::collection::Kind;
 use crate::api::coverage::{ALL_KEYS, Coverage, Gap, literal_prefix};
 use crate::api::transaction::Listing;
 use crate::causality::has_expired;
 use crate::hash::{Key, Token};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::commands::{Command, Control};
 use crate::redis::eval::scans::compile;
 use crate::redis::eval::{Handler, Keyspace, Outcome, decimal};
@@ -84,7 +84,7 @@ fn size(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
             page(keyspace, arguments, ALL_KEYS, Token(0), usize::MAX)?.0.len(),
         ));
     };
-    let count = coverage.count.ok_or_else(|| FaultReason::Unlisted(Gap::Count).into_fault())?;
+    let count = coverage.count.ok_or_else(|| Rerun::Unlisted(Gap::Count).into_fault())?;
     let (before, now) = keyspace.count_loaded(arguments.bucket.id())?;
     let others = usize::try_from(count).unwrap_or(usize::MAX).saturating_sub(before);
     Ok(Value::count(others.saturating_add(now)))
@@ -186,7 +186,7 @@ fn page(
     let is_in_page = |key: &Key| next.is_none_or(|next| key.token < next);
     for (key, kind) in keyspace.loaded_from(&first).take_while(|(key, _)| is_in_page(key)) {
         meter.spend(KEY_STEPS)?;
-        if planted(ExtraBug::ListingHidesOwnWrites) {
+        if planted(Bug::ListingHidesOwnWrites) {
             break;
         }
         match kind.filter(|_| key.bucket == first.bucket) {
@@ -196,7 +196,7 @@ fn page(
     }
     // A leader holds all keys of its bucket. A coordinator would take a later SET for blind.
     let mut needs_check = listing.coverage.is_some();
-    if planted(ExtraBug::ListingIsNoRead) {
+    if planted(Bug::ListingIsNoRead) {
         needs_check = false;
     }
     if needs_check {
@@ -211,7 +211,7 @@ fn unlisted(pattern: &[u8], from: Token, count: usize) -> Refusal {
         Some(start) => [literal_prefix(start), ALL_KEYS].concat(),
         None => pattern.to_vec(),
     };
-    FaultReason::Unlisted(Gap::Keys { pattern: pattern.into(), from, count }).into_fault().into()
+    Rerun::Unlisted(Gap::Keys { pattern: pattern.into(), from, count }).into_fault().into()
 }
 
 fn retain_matching(

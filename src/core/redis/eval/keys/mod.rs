@@ -14,7 +14,7 @@ use crate::redis::options::{self, Moment};
 use crate::redis::{Arguments, Value, error};
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    write("copy", -3, moves::copy).keys(1, 2, 1).since(3).says(
+    write("copy", -3, moves::copy).keys(1, 2, 1).says(
         "source destination [DB number] [REPLACE]",
         "copies a key with its TTL; returns whether it did",
     ),
@@ -37,7 +37,6 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .ignoring_values()
         .says("key", "returns a key's expiry time as a Unix timestamp"),
     write("move", 3, moves::move_key)
-        .since(5)
         .says("key db", "moves a key to another database, unless it exists there"),
     write("persist", 2, expire)
         .shortcut(Shortcut::Expire)

@@ -4,11 +4,11 @@
 //! command runs, like a key that a script has not declared, and is held to the user's scope then.
 
 use crate::api::collection::Kind;
-use crate::api::{Capability, Fault, databases};
+use crate::api::{Fault, databases};
 use crate::hash::{BucketId, Key};
 use crate::redis::commands::Command;
 use crate::redis::eval::{Keyspace, Outcome, Stored};
-use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
+use crate::redis::{Arguments, Refusal, Value, aborted, error, syntax_error};
 
 /// Whether a command names a database for its destination.
 pub(in crate::redis) fn names_database(command: &Command, arguments: Arguments<'_>) -> bool {
@@ -63,10 +63,8 @@ fn destination(
     };
     // A script without keys thereby goes on to a leader.
     let length = keyspace.get(from).filter(|it| it.kind() == Kind::String).map_or(0, Stored::bytes);
-    let Some(find) =
-        keyspace.buckets.filter(|_| keyspace.supports(Capability::CopyAcrossDatabases))
-    else {
-        return Err(Capability::CopyAcrossDatabases.refusal("COPY to another database").into());
+    let Some(find) = keyspace.buckets else {
+        return Err(aborted(String::from("only a consensus log can reach another database")).into());
     };
     keyspace.scope.as_ref().map_or(Ok(()), |scope| scope.check_bucket(bucket))?;
     let (placed, max) = find(bucket)?;

@@ -17,11 +17,11 @@ use crate::redis::numbers::double;
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    write("sort", -2, sort).found_keys(destination).keys(1, 1, 1).since(4).says(
+    write("sort", -2, sort).found_keys(destination).keys(1, 1, 1).says(
         "key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC|DESC] [ALPHA] [STORE key]",
         "sorts the elements of a list, a set or a sorted set",
     ),
-    read("sort_ro", -2, sort).since(4).says(
+    read("sort_ro", -2, sort).says(
         "key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC|DESC] [ALPHA]",
         "like SORT, without STORE",
     ),

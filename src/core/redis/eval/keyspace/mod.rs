@@ -23,12 +23,12 @@ use crate::api::access::scope::AccessScope;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{PageSource, Paged};
 use crate::api::transaction::Transaction;
-use crate::api::{Capability, Expiry, Fault, PlacedBucket, Rejection};
+use crate::api::{Expiry, Fault, PlacedBucket, Rejection};
 use crate::causality::has_expired;
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS,
-    SCRIPT_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_OUTPUT_BYTES_MAX,
+    BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS, SCRIPT_KEYS_MAX,
+    TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_OUTPUT_BYTES_MAX,
     TRANSACTION_STEPS_MAX,
 };
 use crate::ordering::SmallMap;
@@ -90,7 +90,6 @@ pub(crate) struct Environment {
     /// What TIME returns to its first command, in microseconds, if that is after `unix_ms`.
     pub(crate) time_us: u64,
     pub(crate) seed: u64,
-    pub(crate) feature_level: u32,
     /// The longest value that it may store; with pages, the longest element of a collection.
     pub(crate) value_bytes_max: u64,
     /// The size of pages; `None` if collections must stay inline.
@@ -117,22 +116,9 @@ enum Change {
 }
 
 impl Environment {
-    pub(crate) fn new(
-        transaction: &Transaction,
-        unix_ms: u64,
-        seed: u64,
-        feature_level: u32,
-    ) -> Self {
+    pub(crate) fn new(transaction: &Transaction, unix_ms: u64, seed: u64) -> Self {
         let value_bytes_max = transaction.value_bytes_max;
-        Self {
-            unix_ms,
-            time_us: 0,
-            seed,
-            feature_level,
-            value_bytes_max,
-            page_bytes: None,
-            spent_steps: 0,
-        }
+        Self { unix_ms, time_us: 0, seed, value_bytes_max, page_bytes: None, spent_steps: 0 }
     }
 }
 
@@ -283,14 +269,6 @@ impl<'k> Keyspace<'k> {
             .map(|(key, state)| (key, state.stored.as_ref().map(Stored::kind)))
     }
 
-    pub(in crate::redis) fn supports(&self, capability: Capability) -> bool {
-        capability.exists_at(self.feature_level())
-    }
-
-    pub(in crate::redis) fn feature_level(&self) -> u32 {
-        self.environment.feature_level
-    }
-
     /// Why the run is doomed, if it is.
     pub(super) fn take_stop(&mut self) -> Option<Stop> {
         if self.missing.is_empty() {
@@ -340,11 +318,6 @@ impl<'k> Keyspace<'k> {
         })
     }
 
-    /// A limit in bytes, which below feature level 5 is that of a batch.
-    pub(super) fn limit(&self, bytes: usize) -> usize {
-        if self.supports(Capability::LargeTransactions) { bytes } else { BATCH_BYTES_MAX }
-    }
-
     /// Fails if the changed values are more than one transaction may write.
     pub(super) fn check_size(&self) -> Result<(), Fault> {
         let changed = self.keys.values().filter(|state| state.change != Change::None);
@@ -354,7 +327,7 @@ impl<'k> Keyspace<'k> {
             let written = self.keys.iter().filter(|(_, state)| state.change != Change::None);
             bytes += written.map(|(key, _)| key.bytes.len()).sum::<usize>();
         }
-        if bytes > self.limit(TRANSACTION_BYTES_MAX) {
+        if bytes > TRANSACTION_BYTES_MAX {
             return Err(Fault::BatchTooLarge { keys: changed.count() as u64, bytes: bytes as u64 });
         }
         Ok(())
@@ -372,9 +345,6 @@ impl<'k> Keyspace<'k> {
 
     /// The subscribers that the published message with this index will reach.
     pub(in crate::redis) fn receivers(&mut self, index: usize) -> i64 {
-        if !self.supports(Capability::ReceiverCounts) {
-            return 0;
-        }
         self.audience.get_or_insert_default().count(&self.published[index].0)
     }
 
@@ -388,7 +358,7 @@ impl<'k> Keyspace<'k> {
         self.scope.as_ref().map_or(Ok(()), |scope| scope.check_channel(pubsub::shown(&channel)))?;
         self.check_length(message.len())?;
         self.published_bytes += channel.len() + message.len();
-        let bytes_max = self.limit(TRANSACTION_OUTPUT_BYTES_MAX);
+        let bytes_max = TRANSACTION_OUTPUT_BYTES_MAX;
         if self.published_bytes > bytes_max || self.published.len() == TRANSACTION_COMMANDS_MAX {
             return Err(aborted(format!(
                 "a transaction may publish at most {TRANSACTION_COMMANDS_MAX} messages and \
@@ -485,7 +455,7 @@ impl<'k> Keyspace<'k> {
         // A collection above a limit that was lowered may still shrink.
         if page_bytes.is_none() && bytes > before {
             self.check_length(bytes)?;
-        } else if is_changed && written > self.limit(TRANSACTION_BYTES_MAX) {
+        } else if is_changed && written > TRANSACTION_BYTES_MAX {
             self.check_size()?;
         }
         result
@@ -510,7 +480,7 @@ impl<'k> Keyspace<'k> {
     pub(super) fn check_copy(&mut self, key: &Key) -> Result<(), Fault> {
         let Some(stored) = self.get(key) else { return Ok(()) };
         let (kind, bytes) = (stored.kind(), stored.bytes());
-        self.pages.budget.check_copy(kind, bytes, self.limit(TRANSACTION_BYTES_MAX))
+        self.pages.budget.check_copy(kind, bytes, TRANSACTION_BYTES_MAX)
     }
 
     /// Replaces a key by the inline form of a collection of `length` elements, and returns that
@@ -524,7 +494,7 @@ impl<'k> Keyspace<'k> {
     ) -> Result<Value, Refusal> {
         self.take(key);
         if length > 0 {
-            self.pages.budget.check_copy(kind, inline.len(), self.limit(TRANSACTION_BYTES_MAX))?;
+            self.pages.budget.check_copy(kind, inline.len(), TRANSACTION_BYTES_MAX)?;
             self.meter.visit(length)?;
             self.meter.spend_on(2 * inline.len())?;
             self.set_inline(key, kind, inline, 0)?;

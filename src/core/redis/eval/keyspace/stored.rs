@@ -8,7 +8,7 @@ use crate::api::Merge;
 use crate::api::collection::paged::{Head, Miss, Paged};
 use crate::api::collection::{self, Kind};
 use crate::causality::Entry;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::eval::Environment;
 use crate::redis::merge;
 
@@ -98,7 +98,7 @@ impl Stored {
                 if environment.page_bytes.is_some()
                     && collection.needs_pages(environment.value_bytes_max) =>
             {
-                if planted(ExtraBug::PagedWriteDropsTtl) {
+                if planted(Bug::PagedWriteDropsTtl) {
                     return Effect::StoreInPages { collection, expiry_ms: 0 };
                 }
                 return Effect::StoreInPages { collection, expiry_ms };

@@ -18,50 +18,39 @@ use crate::redis::{Arguments, Refusal, Value, error, wrong_number};
 const ENDS: [&str; 2] = ["left", "right"];
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    read("lindex", 3, get).since(3).says("key index", "returns the element at an index, or null"),
+    read("lindex", 3, get).says("key index", "returns the element at an index, or null"),
     write("linsert", 5, search::insert)
-        .since(3)
         .says("key BEFORE|AFTER pivot element", "adds an element next to another"),
-    read("llen", 2, count).since(3).says("key", "returns the number of elements"),
+    read("llen", 2, count).says("key", "returns the number of elements"),
     write("lmove", 5, |keyspace, it| move_element(keyspace, it, ends_of_move(it)?))
         .keys(1, 2, 1)
-        .since(3)
         .says("source destination LEFT|RIGHT LEFT|RIGHT", "moves an element to another list"),
     removal("lmpop", -4, |keyspace, it| pop_many(keyspace, it, MultiPop::parse(it, 1, ENDS)?))
         .counted_keys(1)
-        .since(3)
         .says("numkeys key [key ...] LEFT|RIGHT [COUNT count]", "pops from the first list found"),
     removal("lpop", -2, |keyspace, it| pop(keyspace, it, (Front, "lpop")))
-        .since(3)
         .says("key [count]", "removes the first elements and returns them"),
-    read("lpos", -3, search::positions).since(3).says(
+    read("lpos", -3, search::positions).says(
         "key element [RANK rank] [COUNT count] [MAXLEN length]",
         "returns the indexes of equal elements",
     ),
     write("lpush", -3, |keyspace, it| push(keyspace, it, Front))
-        .since(3)
         .says("key element [element ...]", "prepends elements; returns the new length"),
     write("lpushx", -3, |keyspace, it| push_if_present(keyspace, it, Front))
-        .since(3)
         .says("key element [element ...]", "like LPUSH, if the list exists"),
-    read("lrange", 4, range).since(3).says("key start stop", "returns a range of elements"),
+    read("lrange", 4, range).says("key start stop", "returns a range of elements"),
     removal("lrem", 4, search::remove)
-        .since(3)
         .says("key count element", "removes equal elements; returns how many"),
-    write("lset", 4, set).since(3).says("key index element", "replaces the element at an index"),
-    removal("ltrim", 4, trim).since(3).says("key start stop", "keeps only a range of elements"),
+    write("lset", 4, set).says("key index element", "replaces the element at an index"),
+    removal("ltrim", 4, trim).says("key start stop", "keeps only a range of elements"),
     removal("rpop", -2, |keyspace, it| pop(keyspace, it, (Back, "rpop")))
-        .since(3)
         .says("key [count]", "removes the last elements and returns them"),
     write("rpoplpush", 3, |keyspace, it| move_element(keyspace, it, [Back, Front]))
         .keys(1, 2, 1)
-        .since(3)
         .says("source destination", "like LMOVE with RIGHT LEFT"),
     write("rpush", -3, |keyspace, it| push(keyspace, it, Back))
-        .since(3)
         .says("key element [element ...]", "appends elements; returns the new length"),
     write("rpushx", -3, |keyspace, it| push_if_present(keyspace, it, Back))
-        .since(3)
         .says("key element [element ...]", "like RPUSH, if the list exists"),
 ];
 
@@ -69,26 +58,22 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
 pub(in crate::redis) const BLOCKING: &[Command] = &[
     write("blmove", 6, |keyspace, it| blocking_move(keyspace, it, ends_of_move(it)?))
         .keys(1, 2, 1)
-        .since(3)
         .blocks(Blocks::Move)
         .says("source destination LEFT|RIGHT LEFT|RIGHT timeout", "the blocking form of LMOVE"),
-    removal("blmpop", -5, blocking_pop_many).counted_keys(2).since(3).blocks(Blocks::PopMany).says(
+    removal("blmpop", -5, blocking_pop_many).counted_keys(2).blocks(Blocks::PopMany).says(
         "timeout numkeys key [key ...] LEFT|RIGHT [COUNT count]",
         "the blocking form of LMPOP",
     ),
     removal("blpop", -3, |keyspace, it| blocking_pop(keyspace, it, Front))
         .keys(1, -2, 1)
-        .since(3)
         .blocks(Blocks::Pop)
         .says("key [key ...] timeout", "the blocking form of LPOP"),
     removal("brpop", -3, |keyspace, it| blocking_pop(keyspace, it, Back))
         .keys(1, -2, 1)
-        .since(3)
         .blocks(Blocks::Pop)
         .says("key [key ...] timeout", "the blocking form of RPOP"),
     write("brpoplpush", 4, |keyspace, it| blocking_move(keyspace, it, [Back, Front]))
         .keys(1, 2, 1)
-        .since(3)
         .blocks(Blocks::Move)
         .says("source destination timeout", "the blocking form of RPOPLPUSH"),
 ];

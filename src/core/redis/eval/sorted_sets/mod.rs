@@ -34,113 +34,85 @@ const STORE_USAGE: &str =
     "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX]";
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    write("zadd", -4, |keyspace, it| members::add(keyspace, it, false)).since(3).says(
+    write("zadd", -4, |keyspace, it| members::add(keyspace, it, false)).says(
         "key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]",
         "adds members or changes their scores",
     ),
     read("zcard", 2, |keyspace, it| count(keyspace, it, SortedSet))
-        .since(3)
         .says("key", "returns the number of members"),
     read("zcount", 4, |keyspace, it| ranges::count(keyspace, it, Score))
-        .since(3)
         .says("key min max", "counts the members in a range of scores"),
     read("zdiff", -3, |keyspace, it| combine::list(keyspace, it, Difference))
         .counted_keys(1)
-        .since(3)
         .says("numkeys key [key ...] [WITHSCORES]", "returns what only the first set has"),
     write("zdiffstore", -4, |keyspace, it| combine::store(keyspace, it, Difference))
         .counted_keys(2)
         .keys(1, 1, 1)
-        .since(3)
         .says("destination numkeys key [key ...]", "stores the result of ZDIFF"),
     write("zincrby", 4, |keyspace, it| members::add(keyspace, it, true))
-        .since(3)
         .says("key increment member", "adds to a score; returns the new one"),
     read("zinter", -3, |keyspace, it| combine::list(keyspace, it, Intersection))
         .counted_keys(1)
-        .since(3)
         .says(COMBINE_USAGE, "returns the members that all sets have"),
     read("zintercard", -3, combine::count_intersection)
         .counted_keys(1)
-        .since(3)
         .says("numkeys key [key ...] [LIMIT limit]", "counts the members that all sets have"),
     write("zinterstore", -4, |keyspace, it| combine::store(keyspace, it, Intersection))
         .counted_keys(2)
         .keys(1, 1, 1)
-        .since(3)
         .says(STORE_USAGE, "stores the result of ZINTER"),
     read("zlexcount", 4, |keyspace, it| ranges::count(keyspace, it, Name))
-        .since(3)
         .says("key min max", "counts the members in a range of names"),
     removal("zmpop", -4, pops::pop_many)
         .counted_keys(1)
-        .since(3)
         .says("numkeys key [key ...] MIN|MAX [COUNT count]", "pops from the first set found"),
     read("zmscore", -3, members::scores)
-        .since(3)
         .says("key member [member ...]", "like ZSCORE, for several members"),
     removal("zpopmax", -2, |keyspace, it| pops::pop(keyspace, it, Back))
-        .since(3)
         .says("key [count]", "removes the members with the highest scores and returns them"),
     removal("zpopmin", -2, |keyspace, it| pops::pop(keyspace, it, Front))
-        .since(3)
         .says("key [count]", "removes the members with the lowest scores and returns them"),
     read("zrandmember", -2, members::random)
-        .since(3)
         .says("key [count [WITHSCORES]]", "returns random members"),
-    read("zrange", -4, |keyspace, it| ranges::list(keyspace, it, None)).since(3).says(
+    read("zrange", -4, |keyspace, it| ranges::list(keyspace, it, None)).says(
         "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
         "returns the members in a range of ranks, scores or names",
     ),
     read("zrangebylex", -4, |keyspace, it| ranges::list(keyspace, it, Some((Name, Front))))
-        .since(3)
         .says("key min max [LIMIT offset count]", "like ZRANGE with BYLEX"),
     read("zrangebyscore", -4, |keyspace, it| ranges::list(keyspace, it, Some((Score, Front))))
-        .since(3)
         .says("key min max [WITHSCORES] [LIMIT offset count]", "like ZRANGE with BYSCORE"),
-    write("zrangestore", -5, ranges::store).keys(1, 2, 1).since(3).says(
+    write("zrangestore", -5, ranges::store).keys(1, 2, 1).says(
         "destination source start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count]",
         "stores the result of ZRANGE",
     ),
     read("zrank", -3, |keyspace, it| members::rank(keyspace, it, Front))
-        .since(3)
         .says("key member [WITHSCORE]", "returns the rank of a member, from the lowest score"),
     removal("zrem", -3, members::remove)
-        .since(3)
         .says("key member [member ...]", "removes members; returns how many existed"),
     removal("zremrangebylex", 4, |keyspace, it| ranges::remove(keyspace, it, Name))
-        .since(3)
         .says("key min max", "removes the members in a range of names"),
     removal("zremrangebyrank", 4, |keyspace, it| ranges::remove(keyspace, it, Rank))
-        .since(3)
         .says("key start stop", "removes the members in a range of ranks"),
     removal("zremrangebyscore", 4, |keyspace, it| ranges::remove(keyspace, it, Score))
-        .since(3)
         .says("key min max", "removes the members in a range of scores"),
     read("zrevrange", -4, |keyspace, it| ranges::list(keyspace, it, Some((Rank, Back))))
-        .since(3)
         .says("key start stop [WITHSCORES]", "like ZRANGE with REV"),
     read("zrevrangebylex", -4, |keyspace, it| ranges::list(keyspace, it, Some((Name, Back))))
-        .since(3)
         .says("key max min [LIMIT offset count]", "like ZRANGE with BYLEX and REV"),
     read("zrevrangebyscore", -4, |keyspace, it| ranges::list(keyspace, it, Some((Score, Back))))
-        .since(3)
         .says("key max min [WITHSCORES] [LIMIT offset count]", "like ZRANGE with BYSCORE and REV"),
     read("zrevrank", -3, |keyspace, it| members::rank(keyspace, it, Back))
-        .since(3)
         .says("key member [WITHSCORE]", "returns the rank of a member, from the highest score"),
     read("zscan", -3, |keyspace, it| scan(keyspace, it, SortedSet))
-        .since(3)
         .says("key cursor [MATCH pattern] [COUNT count]", "returns a page of matching members"),
-    read("zscore", 3, members::score).since(3).says("key member", "returns a score, or null"),
+    read("zscore", 3, members::score).says("key member", "returns a score, or null"),
     read("zunion", -3, |keyspace, it| combine::list(keyspace, it, Union))
         .counted_keys(1)
-        .since(3)
         .says(COMBINE_USAGE, "returns the members of any of the sets"),
     write("zunionstore", -4, |keyspace, it| combine::store(keyspace, it, Union))
         .counted_keys(2)
         .keys(1, 1, 1)
-        .since(3)
         .says(STORE_USAGE, "stores the result of ZUNION"),
 ];
 
@@ -148,17 +120,14 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
 pub(in crate::redis) const BLOCKING: &[Command] = &[
     removal("bzmpop", -5, pops::blocking_pop_many)
         .counted_keys(2)
-        .since(3)
         .blocks(Blocks::PopMany)
         .says("timeout numkeys key [key ...] MIN|MAX [COUNT count]", "the blocking form of ZMPOP"),
     removal("bzpopmax", -3, |keyspace, it| pops::blocking_pop(keyspace, it, Back))
         .keys(1, -2, 1)
-        .since(3)
         .blocks(Blocks::Pop)
         .says("key [key ...] timeout", "the blocking form of ZPOPMAX"),
     removal("bzpopmin", -3, |keyspace, it| pops::blocking_pop(keyspace, it, Front))
         .keys(1, -2, 1)
-        .since(3)
         .blocks(Blocks::Pop)
         .says("key [key ...] timeout", "the blocking form of ZPOPMIN"),
 ];

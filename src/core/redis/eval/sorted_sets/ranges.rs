@@ -6,10 +6,10 @@
 use std::ops::Range;
 
 use super::{access, reply};
+use crate::api::Fault;
 use crate::api::collection::Kind::SortedSet;
 use crate::api::collection::Tree;
 use crate::api::collection::sorted_set::{BY_NAME, BY_SCORE, Member};
-use crate::api::{Capability, Fault};
 use crate::redis::eval::ranks::{self, End, magnitude};
 use crate::redis::eval::{Cursor, Keyspace, Meter, Outcome};
 use crate::redis::numbers::double;
@@ -199,7 +199,6 @@ pub(super) fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: B
 
 pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(arguments, [2, 3], by, &keyspace.meter())?;
-    let may_leave_names = keyspace.supports(Capability::StaleNames);
     keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         if let Some(members) = bounds.among_stale_names(set)? {
             for member in &members {
@@ -208,11 +207,7 @@ pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: 
             return Ok(Value::count(members.len()));
         }
         let (tree, ranks) = bounds.find(set, End::Front)?;
-        if may_leave_names {
-            access::drop_range(set, tree, ranks.clone())?;
-        } else {
-            access::remove_range(set, tree, ranks.clone())?;
-        }
+        access::drop_range(set, tree, ranks.clone())?;
         Ok(Value::count(ranks.len()))
     })
 }

@@ -34,34 +34,31 @@ const SHOWN_BYTES_MAX: usize = 128;
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
     removal("xack", -4, pending::acknowledge)
-        .since(3)
         .says("key group id [id ...]", "acknowledges entries; returns how many were pending"),
-    write("xadd", -5, entries::add).since(3).says(
+    write("xadd", -5, entries::add).says(
         "key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value \
          [field value ...]",
         "appends an entry; returns its id",
     ),
-    write("xautoclaim", -6, claims::claim_idle).since(3).says(
+    write("xautoclaim", -6, claims::claim_idle).says(
         "key group consumer min-idle-time start [COUNT count] [JUSTID]",
         "finds idle pending entries and gives them to a consumer",
     ),
-    write("xclaim", -6, claims::claim).since(3).says(
+    write("xclaim", -6, claims::claim).says(
         "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-ms] [RETRYCOUNT count] \
          [FORCE] [JUSTID] [LASTID id]",
         "gives pending entries to a consumer",
     ),
     removal("xdel", -3, entries::delete)
-        .since(3)
         .says("key id [id ...]", "deletes entries; returns how many existed"),
     XGROUP,
     XINFO,
-    read("xlen", 2, entries::length).since(3).says("key", "returns the number of entries"),
-    read("xpending", -3, pending::list).since(3).says(
+    read("xlen", 2, entries::length).says("key", "returns the number of entries"),
+    read("xpending", -3, pending::list).says(
         "key group [[IDLE min-idle-time] start end count [consumer]]",
         "returns the entries that a group has not acknowledged",
     ),
     read("xrange", -4, |keyspace, it| entries::range(keyspace, it, stream::Order::Ascending))
-        .since(3)
         .says("key start end [COUNT count]", "returns the entries between two ids"),
     blocking(read("xread", -4, reads::read)).says(
         "[COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]",
@@ -72,13 +69,12 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         "delivers new entries to a consumer, or its pending entries again",
     ),
     read("xrevrange", -4, |keyspace, it| entries::range(keyspace, it, stream::Order::Descending))
-        .since(3)
         .says("key end start [COUNT count]", "like XRANGE, from the highest id down"),
-    write("xsetid", -3, entries::set_id).since(3).says(
+    write("xsetid", -3, entries::set_id).says(
         "key last-id [ENTRIESADDED count] [MAXDELETEDID id]",
         "sets the last id and the counters of a stream",
     ),
-    removal("xtrim", -4, entries::trim).since(3).says(
+    removal("xtrim", -4, entries::trim).says(
         "key MAXLEN|MINID [=|~] threshold [LIMIT count]",
         "deletes the oldest entries; returns how many",
     ),
@@ -87,13 +83,11 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
 const XGROUP: Command = write("xgroup", -2, groups::manage)
     .keys(2, 2, 1)
     .with(subcommands::XGROUP)
-    .since(3)
     .says("subcommand [argument ...]", "manages consumer groups and their consumers");
 
 const XINFO: Command = read("xinfo", -2, info::describe)
     .keys(2, 2, 1)
     .with(subcommands::XINFO)
-    .since(3)
     .says("subcommand [argument ...]", "describes a stream, its groups or their consumers");
 
 /// A stored count or time as a reply.
@@ -140,5 +134,5 @@ fn no_key_or_group(arguments: Arguments<'_>) -> Refusal {
 
 /// The row of a command that names its keys after STREAMS, and may wait for them.
 const fn blocking(command: Command) -> Command {
-    command.found_keys(reads::key_indexes).since(3).blocks(Blocks::Stream)
+    command.found_keys(reads::key_indexes).blocks(Blocks::Stream)
 }

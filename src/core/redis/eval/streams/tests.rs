@@ -63,7 +63,7 @@ impl Store {
     fn keyspace(&self, transaction: &Transaction) -> Keyspace<'static> {
         let stored = || Stored::of(self.entry.as_slice(), None);
         let keys = transaction.keys.iter().map(|key| (key, stored()));
-        Keyspace::new(Environment::new(transaction, self.now_ms, 1, 3), keys)
+        Keyspace::new(Environment::new(transaction, self.now_ms, 1), keys)
     }
 
     fn run(&mut self, line: &str) -> Value {

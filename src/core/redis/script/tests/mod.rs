@@ -16,7 +16,7 @@ use crate::hash::BucketId;
 use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::redis::eval::{self, Environment, Keyspace, Stop};
 use crate::redis::transaction::Builder;
-use crate::redis::{Arguments, Value, aborted, commands};
+use crate::redis::{Arguments, Type, Value, aborted, commands};
 
 /// How a script ended, and the steps that it took.
 struct Run {
@@ -32,7 +32,7 @@ fn run_within(steps: u64, source: impl AsRef<[u8]>, arguments: &[Bytes]) -> Run 
     builder.push(commands::find(b"eval").unwrap(), Arguments::of(&statement, bucket)).unwrap();
     let transaction = builder.into_single(1 << 20);
     let spent_steps = TRANSACTION_STEPS_MAX - steps;
-    let environment = Environment { spent_steps, ..Environment::new(&transaction, 1_000, 1, 2) };
+    let environment = Environment { spent_steps, ..Environment::new(&transaction, 1_000, 1) };
     let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
     let result = eval::run(&mut keyspace, &transaction).map_err(|stop| match stop {
         Stop::Aborted(fault) => fault,
@@ -100,11 +100,14 @@ fn assert_priced(machine: &Machine) {
 }
 
 #[test]
-fn the_types_of_resp3_are_removed_below_feature_level_3() {
+fn a_result_keeps_the_types_of_resp3() {
     let source = "redis.setresp(3) return {{double = 1.5}, true, {map = {a = {big_number = '7'}}}}";
     let text = |text: &'static str| Value::Bulk(text.into());
-    let plain = vec![text("1.5"), Value::Integer(1), Value::Map(vec![(text("a"), text("7"))])];
-    assert_eq!(run(source).result, Ok(Value::Array(plain)));
+    let typed = |kind, value| Value::Typed(kind, Box::new(value));
+    let map = Value::Map(vec![(text("a"), typed(Type::BigNumber, text("7")))]);
+    let items =
+        vec![typed(Type::Double, text("1.5")), typed(Type::Boolean, Value::Integer(1)), map];
+    assert_eq!(run(source).result, Ok(Value::Array(items)));
 }
 
 #[test]

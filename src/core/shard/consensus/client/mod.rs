@@ -1,10 +1,10 @@
 //! The coordinator's side of the log: it finds the leader and waits for its answer.
 //!
 //! A request goes to the replica that led the partition last. A replica that does not lead names
-//! another. Reads, and writes with an id, are sent again when the leader is silent or gone. From
-//! feature level 3 on every write has an id, the client's or the coordinator's. A write without an
-//! id is sent again only after an answer which says that it was not applied. The client gets a
-//! refusal only if every attempt was answered that way; otherwise the outcome is unknown.
+//! another. Reads, and writes with an id, are sent again when the leader is silent or gone. Every
+//! write of a client has an id, its own or the coordinator's. A write without an id is sent again
+//! only after an answer which says that it was not applied. The client gets a refusal only if every
+//! attempt was answered that way; otherwise the outcome is unknown.
 
 mod at_once;
 pub(crate) mod routing;
@@ -25,12 +25,11 @@ use super::stalls::Stalls;
 use super::timers::{Alarm, Timers};
 use crate::api::deadline::Deadline;
 use crate::api::size::Size;
-use crate::api::{Capability, Fault, InternalReply, Rejection, Reply};
+use crate::api::{Fault, InternalReply, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
-use crate::legacy;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::log_requests::{Continuation, LogRequest};
 use crate::shard::calls::{Context, OperationId, Patience, Work};
 use crate::shard::protocol::consensus::{Body, Done, Envelope, Job};
@@ -266,11 +265,7 @@ impl Submission {
         let mut avoid = self.avoid.clone();
         avoid.extend(self.referrer);
         let job = self.job_for(cx.view, node);
-        if self.attempts > 0
-            && job.task.is_write()
-            && cx.latency.round_trips.longest_ms() > 0
-            && cx.view.supports(Capability::Resubmission)
-        {
+        if self.attempts > 0 && job.task.is_write() && cx.latency.round_trips.longest_ms() > 0 {
             let waited_ms = u32::try_from(cx.now.mono.ms_since(self.began)).unwrap_or(u32::MAX);
             Body::Resubmit { call, left_ms, waited_ms, avoid, job }
         } else {
@@ -282,11 +277,7 @@ impl Submission {
     fn job_for(&self, view: &ShardView, node: NodeId) -> Box<Job> {
         let mut job = self.job.clone();
         job.is_retry |= self.may_be_applied();
-        if job.task.has_script()
-            && !self.sends_sources
-            && !view.is_me(node)
-            && view.supports(Capability::ScriptDigests)
-        {
+        if job.task.has_script() && !self.sends_sources && !view.is_me(node) {
             job.task.omit_sources();
         }
         job
@@ -361,7 +352,6 @@ impl Submission {
         let is_latest = asked.0 + 1 == self.attempts;
         match result {
             Done::Reply(mut reply) => {
-                legacy::decode_log_reply(&self.job.task, &mut reply);
                 if !self.is_final(asked.0, &reply) && self.may_be_applied() {
                     return client.wait(self);
                 }
@@ -418,7 +408,7 @@ impl Submission {
             }
             Some(node) => {
                 self.avoid.push(node);
-                if planted(ExtraBug::CutOffLeaderKept) {
+                if planted(Bug::CutOffLeaderKept) {
                     self.avoid.pop();
                 }
                 client.set_leader(self.partition, from);
@@ -512,7 +502,7 @@ impl Submission {
             && !quorums.has_primary
             && !matches!(self.continuation, Continuation::Nudged(..) | Continuation::Probed(_))
             && Quorum::majority(quorums.current).is_reachable(cx.view);
-        if planted(ExtraBug::LogSlotLeftPending) {
+        if planted(Bug::LogSlotLeftPending) {
             needs_nudge = false;
         }
         if needs_nudge {

@@ -150,7 +150,7 @@ pub(super) fn fail(
     match continuation {
         Continuation::Answer { origin, .. } => cx.fail(origin, fault),
         Continuation::AnswerOrDelete(delete) => local_delete::on_failure(*delete, cx, &fault),
-        Continuation::AnswerOrFallBack(plain) if matches!(fault, Fault::Unavailable { .. }) => {
+        Continuation::AnswerOrFallBack(plain) if fault.is_unavailable() => {
             debug_assert_eq!(fault.outcome(), Outcome::Refused, "the log did not apply it");
             run_plain(plain, cx);
         }

@@ -16,7 +16,7 @@ use crate::api::internal::Swept;
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::consensus::Sweep;
 use crate::shard::protocol::encode;
 
@@ -133,7 +133,7 @@ impl Directory<'_> {
                 page => page?,
             };
             for (child, is_leaf) in page.into_iter().flat_map(|page| page.children(id)) {
-                if planted(ExtraBug::CollectorSkipsLeaves) && is_leaf {
+                if planted(Bug::CollectorSkipsLeaves) && is_leaf {
                     continue;
                 }
                 if is_leaf {

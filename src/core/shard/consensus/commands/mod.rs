@@ -2,7 +2,7 @@
 //!
 //! Every write is evaluated by `redis::eval`, on a copy of its keys, and reaches the workspace only
 //! if all of it ran. `transaction.rs` does that for Redis transactions. This file does it for the
-//! other variants of [`Command`], and builds the replies that they were released with.
+//! other variants of [`Command`], and builds their replies.
 
 mod deletions;
 mod directory;

@@ -11,7 +11,7 @@ use crate::causality::{Dot, Entry};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{HIT_COLLECTION_BYTES_MAX, WHOLE_COLLECTION_BYTES_MAX};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::eval::{Effect, Stop};
 
 /// The bytes of a collection that are copied in one step.
@@ -73,7 +73,7 @@ impl Workspace {
                     .and_then(Head::of)
                     .is_none_or(|head| head.generation != generation)
             {
-                if planted(ExtraBug::RenameKeepsPageOwner) && pages.is_empty() {
+                if planted(Bug::RenameKeepsPageOwner) && pages.is_empty() {
                     continue;
                 }
                 owners.push((generation, key.clone()));

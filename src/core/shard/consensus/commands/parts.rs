@@ -1,5 +1,7 @@
 //! Reads and writes one part of a collection.
 
+use bytes::Bytes;
+
 use super::workspace::{Effects, Workspace};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Head, PageSource, Paged};
@@ -25,23 +27,23 @@ pub(crate) fn read_part(
     Ok(charge_part(workspace, part))
 }
 
-/// Counts the work of reading a part, and returns its reply.
-pub(crate) fn charge_part(workspace: &mut Workspace, part: Read) -> Reply {
+/// Counts the work of reading a part, and returns its reply. `next` is the cursor after it.
+pub(crate) fn charge_part(workspace: &mut Workspace, (read, next): (Read, Bytes)) -> Reply {
     workspace.steps +=
-        part.siblings.first().map_or(0, |entry| entry.payload.len() / STEP_BYTES) as u64;
-    Reply::Read(part)
+        read.siblings.first().map_or(0, |entry| entry.payload.len() / STEP_BYTES) as u64;
+    Reply::Part { read: Box::new(read), next }
 }
 
-/// Puts one part in place of the head that a read has found.
+/// Puts one part in place of the head that a read has found. Also returns the next cursor.
 pub(crate) fn part_of(
     mut read: Read,
     source: &mut PageSource<'_>,
     page_bytes: usize,
     Download { cursor, bytes, may_repeat, .. }: &Download,
-) -> Result<Read, Stop> {
+) -> Result<(Read, Bytes), Stop> {
     read.context.clear();
     read.siblings.truncate(1);
-    let Some(winner) = read.siblings.first_mut() else { return Ok(read) };
+    let Some(winner) = read.siblings.first_mut() else { return Ok((read, Bytes::new())) };
     let lost = || {
         let text = "the key was replaced, or the list has changed in its middle; start again";
         Fault::BadCursor { text: String::from(text) }
@@ -51,19 +53,17 @@ pub(crate) fn part_of(
     {
         return Err(lost().into());
     }
-    if let Some(head) = head {
-        let reader = Reader {
-            paged: Paged::open(Kind::of(winner), winner.payload.clone(), page_bytes),
-            head,
-            source,
-            bytes: usize::try_from(*bytes).unwrap_or(usize::MAX).clamp(1, COLLECTION_PART_BYTES),
-            may_repeat: *may_repeat,
-        };
-        let Part { payload, next } = reader.read(from)?.ok_or_else(lost)?;
-        winner.payload = payload;
-        read.context = next.map(|cursor| cursor.encode()).unwrap_or_default();
-    }
-    Ok(read)
+    let Some(head) = head else { return Ok((read, Bytes::new())) };
+    let reader = Reader {
+        paged: Paged::open(Kind::of(winner), winner.payload.clone(), page_bytes),
+        head,
+        source,
+        bytes: usize::try_from(*bytes).unwrap_or(usize::MAX).clamp(1, COLLECTION_PART_BYTES),
+        may_repeat: *may_repeat,
+    };
+    let Part { payload, next } = reader.read(from)?.ok_or_else(lost)?;
+    winner.payload = payload;
+    Ok((read, next.map(|cursor| cursor.encode()).unwrap_or_default()))
 }
 
 /// Runs a `Command::SetPart`.

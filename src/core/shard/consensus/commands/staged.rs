@@ -15,9 +15,9 @@ use crate::api::Fault;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Generation, Head, Miss, PageSource, PageWrites, StoredPage};
 use crate::api::transaction::absent_at;
-use crate::causality::{ActorExt, Dot, Object, RoundId, lasts_until_ms, reconcile};
+use crate::causality::{Dot, Object, RoundId, lasts_until_ms, reconcile};
 use crate::hash::{Fingerprint, Key, PartitionId};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::eval::Effect;
 use crate::redis::merge;
 use crate::redis::notifications::KeyEvent;
@@ -37,7 +37,7 @@ pub(crate) struct Staged {
     pub(crate) writes: Vec<StagedWrite>,
     pages: PageWrites,
     key_events: Vec<KeyEvent>,
-    /// The results of a group's members. If there are any, they follow the released encoding.
+    /// The results of a group's members. They are encoded after the rest, if there are any.
     #[serde(skip)]
     pub(crate) results: Vec<MemberResult>,
 }
@@ -131,7 +131,7 @@ impl Workspace {
         for ((key, effect), (_, used)) in effects.into_iter().zip(changed()) {
             let (is_ordered, is_blind) = (view.orders_writes(&key), used.version.is_none());
             let mut read = pins.filter(|pins| !is_blind && pins.has(&key)).unwrap_or(&*self);
-            if planted(ExtraBug::LockedWriteReplacesAll) {
+            if planted(Bug::LockedWriteReplacesAll) {
                 read = &*self;
             }
             let basis = read.value(&key).filter(|_| is_ordered && !is_blind);
@@ -217,7 +217,7 @@ impl Workspace {
         object.ctx.raise_to(dot);
         for entry in &mut object.entries {
             entry.dot = dot;
-            if planted(ExtraBug::FreshTimestamp) {
+            if planted(Bug::FreshTimestamp) {
                 entry.hlc = self.hlc;
             }
         }

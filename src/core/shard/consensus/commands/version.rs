@@ -7,9 +7,8 @@
 use bytes::Bytes;
 
 use super::Workspace;
-use crate::api::{Capability, Command, Condition, Fault, Mode};
+use crate::api::{Command, Condition, Fault, Mode};
 use crate::causality::{CausalContext, Dot, Object, VersionVector};
-use crate::cluster::LayoutExt;
 use crate::hash::Key;
 use crate::time::Hlc;
 
@@ -52,9 +51,7 @@ impl<'a> Expected<'a> {
         let keeps_siblings = self.context.has_unseen
             && !workspace.meets_plain_writes(self.key)
             && workspace.layout.as_deref().is_none_or(|layout| {
-                layout.supports(Capability::AllowMult)
-                    && layout.mode() == Mode::Masterless
-                    && !layout.is_linearizable(self.key.bucket)
+                layout.mode() == Mode::Masterless && !layout.is_linearizable(self.key.bucket)
             });
         let mut object =
             keeps_siblings.then(|| workspace.object(self.key).unexpired(workspace.unix_ms))?;

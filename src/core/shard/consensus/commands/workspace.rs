@@ -19,13 +19,13 @@ use super::deletions::Deletions;
 use super::round_ids::RoundIds;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
-use crate::api::{Capability, Fault, collection};
+use crate::api::{Fault, collection};
 use crate::causality::{Cutoff, Dot, Entry, Object, Overwrite, VersionVector, backdated};
-use crate::cluster::{Layout, LayoutExt};
+use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId, Token, fold};
 use crate::limits::{BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LINK_FRAME_BYTES_MAX};
 use crate::ordering::SmallMap;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::aborted;
 use crate::redis::eval::{BulkBudget, Effect, Environment, Keyspace, Stored};
 use crate::redis::notifications::KeyEvent;
@@ -74,7 +74,7 @@ pub(crate) struct Room {
 #[derive(Debug, Default)]
 pub(crate) struct Workspace {
     pub(super) partition: PartitionId,
-    /// For the feature level and the merge rules.
+    /// For the policies and the merge rules of buckets.
     pub(crate) layout: Option<Arc<Layout>>,
     /// The leader's wall clock, by which values expire.
     pub(super) unix_ms: u64,
@@ -212,13 +212,8 @@ impl Workspace {
             unix_ms: self.unix_ms,
             time_us: self.time_us,
             seed: fold(self.hlc.0, self.steps),
-            feature_level: self.layout.as_ref().map_or(u32::MAX, |layout| layout.feature_level),
             value_bytes_max: u64::MAX,
-            page_bytes: self
-                .layout
-                .as_deref()
-                .is_none_or(|layout| layout.supports(Capability::PagedCollections))
-                .then_some(self.page_bytes),
+            page_bytes: Some(self.page_bytes),
             spent_steps: 0,
         }
     }
@@ -370,7 +365,7 @@ impl Workspace {
             (Effect::StoreInPages { .. }, _) => unreachable!("its pages are written first"),
             // The value keeps its timestamp, so that a concurrent plain write wins over it.
             (Effect::Store { payload, expiry_ms, .. }, Some(old)) => {
-                let (rid, path) = (old.mark(), Bytes::new());
+                let (rid, path) = (old.fingerprint(), Bytes::new());
                 let mut entry = Entry { expiry_ms, rid, path, payload, ..old.clone() };
                 let is_ordered = self.meets_plain_writes(key);
                 if is_ordered
@@ -391,7 +386,7 @@ impl Workspace {
     fn set(&mut self, key: &Key, kind: Kind, payload: Bytes, expiry_ms: u64) -> Dot {
         let (mut hlc, is_ordered) = (self.hlc, self.meets_plain_writes(key));
         let mut inherits_timestamp = is_ordered;
-        if planted(ExtraBug::LogWriteTakesOwnTimestamp) {
+        if planted(Bug::LogWriteTakesOwnTimestamp) {
             inherits_timestamp = false;
         }
         let is_blind = self.blind.binary_search(&key.bytes).is_ok();
@@ -411,12 +406,7 @@ impl Workspace {
 
     /// Stores an entry under the next dot.
     fn set_entry(&mut self, key: &Key, mut entry: Entry, is_ordered: bool) -> Dot {
-        if is_ordered
-            && self
-                .layout
-                .as_deref()
-                .is_some_and(|layout| layout.supports(Capability::LosersExpire))
-        {
+        if is_ordered {
             entry.mark_as(Overwrite::AllValues);
         }
         let entry = Some(entry).filter(|entry| !entry.is_expired(self.unix_ms));

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 
 use super::finishing::{Added, Tries, distance_ms};
 use super::owners::Owners;
-use crate::api::Capability;
 use crate::cluster::Health;
 use crate::hash::PartitionId;
 use crate::limits::LOCK_OVERDUE_MS;
@@ -184,7 +183,7 @@ impl Watch {
 /// How long the owner of an intent is awaited unless it is known to be gone, in milliseconds.
 fn patience_ms(view: &ShardView, intent: &Intent, distance_ms: u64) -> u64 {
     let mut patience_ms = u64::from(intent.patience_ms);
-    if intent.is_placeholder && view.supports(Capability::LockOwners) {
+    if intent.is_placeholder {
         patience_ms *= PLACEHOLDER_ROUNDS;
     }
     if view.reaches(intent.coordinator) {

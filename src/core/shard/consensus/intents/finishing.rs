@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::causality::Actor;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::log_requests::submit_step;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::consensus::log::REQUEST_ROUND_TRIPS;
@@ -116,7 +116,7 @@ impl Finishing {
     ) -> Self {
         let leftover = Leftover::of(intent);
         let mut is_aborted = leftover == Leftover::Placeholder;
-        if planted(ExtraBug::IntentTimesOut) {
+        if planted(Bug::IntentTimesOut) {
             is_aborted = intent.is_some();
         }
         let this = Self {

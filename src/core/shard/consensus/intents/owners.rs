@@ -6,10 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
 use crate::shard::protocol::Seq;
 use crate::shard::protocol::owners::{Owner, OwnerMessage};
@@ -41,7 +40,7 @@ impl Owners {
     /// its node from time to time.
     pub(crate) fn is_gone(&mut self, cx: &mut Context<'_>, owner: Owner, until: Mono) -> bool {
         let now = cx.now.mono;
-        if until <= now.plus_ms(SHORT_WAIT_MS) || !cx.view.supports(Capability::LockOwners) {
+        if until <= now.plus_ms(SHORT_WAIT_MS) {
             return self.inquiries.get(&owner).is_some_and(|inquiry| inquiry.is_gone);
         }
         if now >= self.next_sweep {
@@ -65,7 +64,7 @@ impl Owners {
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: OwnerMessage) {
         match message {
             OwnerMessage::Ask(owner, shard) => {
-                if planted(ExtraBug::LockOutlivesOwner) {
+                if planted(Bug::LockOutlivesOwner) {
                     return;
                 }
                 if !cx.operations.has_caller(owner.call()) {

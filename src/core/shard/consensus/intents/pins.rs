@@ -12,7 +12,7 @@
 use super::Intents;
 use crate::hash::{Key, Token};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::consensus::commands::Workspace;
 use crate::shard::protocol::ledger::Intent;
 use crate::shard::protocol::steps::{Action, AttemptId, Step};
@@ -48,7 +48,7 @@ impl Intents {
 
     /// Pins a key as the round has read it, if the transaction has locked it and has no pin yet.
     pub(super) fn pin(&mut self, id: AttemptId, key: &Key, round: &Workspace) {
-        if planted(ExtraBug::LockedReadNotPinned) {
+        if planted(Bug::LockedReadNotPinned) {
             return;
         }
         let Some(intent) = self.placeholder(id).filter(|intent| intent.has_lock(key.token)) else {

@@ -7,13 +7,13 @@ use rand::RngExt;
 
 use super::{Holder, Intents};
 use crate::api::collection::paged::{Head, Miss, pages_for_reader};
-use crate::api::{Capability, Fault, InternalReply, Reply};
-use crate::causality::{Actor, ActorExt, Entry, NodeId, Object};
+use crate::api::{Fault, InternalReply, Reply};
+use crate::causality::{Actor, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{INTENTS_MAX, LOG_SLOT_BYTES};
 use crate::marks::sometimes;
 use crate::ordering::{OrderBy, SmallMap};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::consensus::commands::{self, Staged, Workspace};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::pages::ColdPages;
@@ -24,7 +24,7 @@ use crate::shard::protocol::steps::{
     Action, Fetched, Home, KeyUse, Part, Permit, RequestName, Resolution, Step, StepReply, Version,
     Wanted,
 };
-use crate::shard::protocol::{Copies, encode, overloaded};
+use crate::shard::protocol::{Copies, overloaded};
 
 /// The lost intents that a ledger keeps, and the keys that it names of each.
 const LOST_INTENTS_MAX: usize = 16;
@@ -134,7 +134,7 @@ impl StepRun<'_, '_, '_, '_> {
         }
         let (workspace, mut bytes) = (&*self.workspace, 0);
         let (mut keys, mut reads) = (Vec::new(), Vec::new());
-        let pins = *wanted != Wanted::Nothing && self.may_trust_locks(step);
+        let pins = *wanted != Wanted::Nothing && may_trust_locks(step);
         for key in &step.keys {
             if pins {
                 self.intents.pin(step.id, key, workspace);
@@ -172,7 +172,7 @@ impl StepRun<'_, '_, '_, '_> {
         if !self.look_at_keys(step)? {
             return Ok(StepReply::WatchFailed);
         }
-        if planted(ExtraBug::NoVersionCheck) {
+        if planted(Bug::NoVersionCheck) {
             return self.resolve(step, Resolution::Abort);
         }
         let is_valid = |(key, version): (&Key, &Version)| {
@@ -211,7 +211,7 @@ impl StepRun<'_, '_, '_, '_> {
         for (key, used) in step.keys.iter().zip(&part.uses) {
             let write = used.change.as_ref().and_then(|_| writes.next());
             let round = write.and_then(|write| write.object.entries.first()?.round());
-            if planted(ExtraBug::NoIntentForReads) && write.is_none() {
+            if planted(Bug::NoIntentForReads) && write.is_none() {
                 continue;
             }
             locks.push(Lock { token: key.token, bucket: key.bucket, round });
@@ -278,7 +278,8 @@ impl StepRun<'_, '_, '_, '_> {
             reply = self.apply(staged)?;
             // OUTCOME may name any key of the request.
             if let Some(request) = request {
-                self.results.remember_step(request, encode(&Reply::Internal(InternalReply::Ack)));
+                self.results
+                    .remember_step(request, Reply::Internal(InternalReply::Ack).to_stored());
             }
         } else if is_commit || resolution == Resolution::Lost {
             self.record_loss(step);
@@ -303,7 +304,7 @@ impl StepRun<'_, '_, '_, '_> {
         {
             return StepReply::Decided(Resolution::Commit, decision.others.clone());
         }
-        if !planted(ExtraBug::CommitAfterAbort) {
+        if !planted(Bug::CommitAfterAbort) {
             self.intents.permits.revoke(step.id);
         }
         let is_certain = log == self.workspace.last().actor && !self.intents.was_corrupt;
@@ -311,11 +312,6 @@ impl StepRun<'_, '_, '_, '_> {
             if is_certain { Resolution::Abort } else { Resolution::Lost },
             Vec::new(),
         )
-    }
-
-    /// Below feature level 6, a replica that has lost its disk soon stops making up for its locks.
-    fn may_trust_locks(&self, step: &Step) -> bool {
-        step.id.number > 0 && self.env.cx.view.supports(Capability::LockedReads)
     }
 
     /// Whether the pin of a key has this version; `None` if the key has no pin.
@@ -329,7 +325,7 @@ impl StepRun<'_, '_, '_, '_> {
     fn stage(&mut self, step: &Step, part: &Part) -> Result<Staged, Fault> {
         let pins = self.intents.pins_of(step.id);
         let mut staged = self.workspace.stage(self.env.cx.view, step, part, pins)?;
-        if self.may_trust_locks(step) && (step.only_locks() || self.intents.has_locked_all(step)) {
+        if may_trust_locks(step) && (step.only_locks() || self.intents.has_locked_all(step)) {
             staged.versions = Staged::ANY_VERSIONS;
         }
         Ok(staged)
@@ -384,7 +380,7 @@ impl StepRun<'_, '_, '_, '_> {
                     .unwrap_or_else(|| self.workspace.has_version(key, version))
             })
         });
-        if planted(ExtraBug::NoVersionCheck) {
+        if planted(Bug::NoVersionCheck) {
             return Ok(None);
         }
         Ok((!is_current).then_some(StepReply::Conflict))
@@ -431,10 +427,15 @@ impl StepRun<'_, '_, '_, '_> {
     }
 }
 
+/// Whether an attempt may read under its locks. The first attempt takes none before it prepares.
+fn may_trust_locks(step: &Step) -> bool {
+    step.id.number > 0
+}
+
 impl Intents {
     /// Whether a step has just been prepared on keys that a plain write may reach before the lock.
     pub(crate) fn needs_recheck(&self, env: &Env<'_, '_>, step: &Step) -> bool {
-        if planted(ExtraBug::PrepareNotRechecked) {
+        if planted(Bug::PrepareNotRechecked) {
             return false;
         }
         matches!(step.action, Action::Prepare { .. })

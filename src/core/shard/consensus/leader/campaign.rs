@@ -14,10 +14,9 @@ use std::sync::Arc;
 use super::proposer::{Broadcaster, Recovery, Term, apply};
 use super::survivors::Survivors;
 use super::{POLL_MS, rollback};
-use crate::api::Capability;
 use crate::causality::{Actor, Dot, NodeId};
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::log::acceptor::rank;
@@ -55,14 +54,13 @@ impl Campaign {
     ) -> Recovery {
         let is_due = broadcaster.due().is_none_or(|due| due <= env.now());
         let follows_loss = env.quorums.has_lost_majority()
-            && env.cx.view.supports(Capability::SurvivorReconciliation)
             && self.votes().all(|(_, entry)| env.quorums.precedes_loss(entry.head.id.ballot));
         if (!follows_loss || self.survivors.reconcile(env, ballot, is_due))
             && let Some(mut entry) = self.first_entry(env, replica, ballot, is_due)
         {
             let mut has_torn_trees =
                 follows_loss && entry.head.last.seq == 0 && env.owned().undo.is_torn();
-            if planted(ExtraBug::TornTreesKept) {
+            if planted(Bug::TornTreesKept) {
                 has_torn_trees = false;
             }
             if has_torn_trees {
@@ -139,7 +137,7 @@ impl Campaign {
             has_gap = false;
         }
         let mut is_cut_short = quorums.precedes_loss(head.id.ballot);
-        if planted(ExtraBug::LogContinuesAfterLoss) {
+        if planted(Bug::LogContinuesAfterLoss) {
             is_cut_short = false;
         }
         let is_alone = has_gap && quorums.is_single() && !replica.follower.is_applying();

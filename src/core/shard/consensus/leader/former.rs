@@ -7,11 +7,9 @@
 use std::collections::BTreeMap;
 
 use super::POLL_MS;
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::LayoutRingExt;
 use crate::cluster::ring::{Stage, meets_every_majority};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::quorums::quorum_by_site;
 use crate::shard::protocol::Copies;
@@ -68,11 +66,9 @@ impl FormerReplicas {
 /// The old replica set, if plain reads have just moved away from it.
 fn awaited<'a>(env: &Env<'_, 'a>) -> Option<&'a [NodeId]> {
     let view = env.cx.view;
-    if planted(ExtraBug::LogIgnoresFormerReplicas) {
+    if planted(Bug::LogIgnoresFormerReplicas) {
         return None;
     }
-    let applies = view.layout()?.stage() == Some(Stage::Moved)
-        && !env.quorums.has_primary
-        && env.cx.view.supports(Capability::OrderedWrites);
+    let applies = view.layout()?.stage() == Some(Stage::Moved) && !env.quorums.has_primary;
     view.joint_replicas(env.partition).filter(|_| applies)
 }

@@ -24,7 +24,7 @@ use crate::api::transaction::{Impact, Statement};
 use crate::api::{Command, Expiry};
 use crate::causality::Object;
 use crate::hash::Key;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::protocol::consensus::{Body, GuardId, KeyBasis, LogEntry, Task};
@@ -78,7 +78,7 @@ pub(super) fn may_uncover_loser(env: &Env<'_, '_>, round: &Round) -> bool {
 }
 
 fn meets_plain_writes(env: &Env<'_, '_>, task: &Task) -> bool {
-    if planted(ExtraBug::RoundNotGuarded) {
+    if planted(Bug::RoundNotGuarded) {
         return false;
     }
     env.names_rounds() && task.keys().any(|key| env.cx.view.orders_writes(key))

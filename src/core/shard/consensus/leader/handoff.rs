@@ -17,7 +17,7 @@ use super::proposer::{Member, Proposer, Term};
 use crate::causality::NodeId;
 use crate::limits::LOG_DISK_STALL_MS;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Work;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::fitness::Unfit;
@@ -65,7 +65,7 @@ impl Handoff {
         }
         let is_busy = |unfit: &Unfit| matches!(unfit, Unfit::Stalled(_)) && work.is_busy;
         let mut unfit = env.unfit().filter(|unfit| !is_busy(unfit));
-        if planted(ExtraBug::LogLeaderNeverYields) {
+        if planted(Bug::LogLeaderNeverYields) {
             unfit = None;
         }
         let successor = unfit.and_then(|unfit| successor(env, proposer, unfit, work));

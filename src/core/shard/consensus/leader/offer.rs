@@ -17,7 +17,7 @@ use std::sync::Arc;
 use super::proposer::{Proposer, Term};
 use super::requests::Waiter;
 use crate::causality::NodeId;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::consensus::{basis, recent};
@@ -83,7 +83,7 @@ impl Offer {
     /// Whether a broadcast with the entry goes to this node. The leader's own replica is not asked
     /// to vote yet.
     pub(super) fn is_for(env: &Env<'_, '_>, node: NodeId) -> bool {
-        if planted(ExtraBug::LeaderVotesFirst) {
+        if planted(Bug::LeaderVotesFirst) {
             return true;
         }
         node != env.me
@@ -148,7 +148,7 @@ impl Offer {
     pub(super) fn replacement(&self, ballot: Ballot) -> LogEntry {
         let parent = self.parent.head;
         let mut id = EntryId { ballot, index: parent.id.index + 2 };
-        if planted(ExtraBug::SecondAttemptSameBallot) {
+        if planted(Bug::SecondAttemptSameBallot) {
             id.index -= 1;
         }
         let head = Head { id, parent: Some(parent.id), before: parent.last, ..parent };

@@ -12,7 +12,7 @@ use super::proposer::{Proposer, Term};
 use super::requests::{Caller, Waiter};
 use crate::api::Reply;
 use crate::causality::{Dot, NodeId};
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::notifications::KeyEvent;
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Body, Done, EntryId, Job, Phase, reads};
@@ -183,12 +183,12 @@ impl Replies {
             let (quorums, view) = (env.quorums, env.cx.view);
             let replicas = quorums.current.len();
             let can_reply_early = round.can_reply_before_followers_apply
-                && quorums.allows_early_replies()
+                && quorums.allows_shortcuts()
                 && env.has_applied(round.upto);
             let is_readable = |env: &Env<'_, '_>, pending: &PendingReply| {
                 let request = (pending.caller.node, pending.copies);
                 let mut is_in_sites = quorums.covers_sites(view, term.ballot, request, has_applied);
-                if planted(ExtraBug::LogReplySkipsSite) {
+                if planted(Bug::LogReplySkipsSite) {
                     is_in_sites = true;
                 }
                 pending.copies.number().min(replicas) <= copies

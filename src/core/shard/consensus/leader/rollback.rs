@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::proposer::Recovery;
 use crate::api::collection::paged::{self, Generation, PageId};
-use crate::causality::{ActorExt, Dot, Entry, NodeId, Object};
+use crate::causality::{Dot, Entry, NodeId, Object};
 use crate::hash::Key;
 use crate::limits::LOG_SLOT_BYTES;
 use crate::marks::sometimes;

@@ -10,7 +10,7 @@ use super::round::{Check, Evaluation, LocalRead, MajorityRead, ReadStop, Round, 
 use super::{Leader, Resign, guard};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Fetch;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::intents::needs_no_majority;
@@ -335,7 +335,7 @@ impl Leader {
 /// restored disk has forked the log. No replica would store a write that got such a dot, so a new
 /// campaign must continue the log under another actor.
 fn is_overtaken(env: &Env<'_, '_>, head: &Head) -> bool {
-    if planted(ExtraBug::LeaderReusesDots) {
+    if planted(Bug::LeaderReusesDots) {
         return false;
     }
     !env.quorums.is_single() && env.owned().clock().highest_of(head.last.actor) > head.last.seq

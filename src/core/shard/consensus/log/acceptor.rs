@@ -28,7 +28,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::calls::Reader;
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Ballot, LogEntry, Vote, VoterStatus};
-use crate::shard::replica::{Duty, Lookup, Record, Records, StoredVote};
+use crate::shard::replica::{Duty, Lookup, Records, StoredVote};
 use crate::time::Mono;
 
 #[derive(Debug, Default)]
@@ -196,18 +196,13 @@ impl Acceptor {
     fn store_with(&mut self, env: &mut Env<'_, '_>, mut records: Records) {
         self.owes_guard_note = false;
         let (partition, token) = (env.partition, env.tokens().0);
-        let record = if let Some(bytes_min) = env.value_bytes_min() {
-            let (state, values) = self.state.encode(bytes_min);
-            let vote = StoredVote { partition, token, state: &state };
-            if values.is_empty() {
-                return env.cx.partitions.store_vote(env.cx.table, vote, records);
-            }
-            let mut record = vote.record();
-            record.object.entries.extend(values);
-            record
-        } else {
-            Record::without_event(StoredVote::key(token), partition, self.state.to_postcard())
-        };
+        let (state, values) = self.state.encode(env.value_bytes_min());
+        let vote = StoredVote { partition, token, state: &state };
+        if values.is_empty() {
+            return env.cx.partitions.store_vote(env.cx.table, vote, records);
+        }
+        let mut record = vote.record();
+        record.object.entries.extend(values);
         records.insert(0, Box::new(record));
         env.cx.partitions.store(env.cx.table, records, None);
     }

@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::acceptor::Acceptor;
-use crate::api::Capability;
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::hash::Key;
 use crate::limits::ANSWER_BYTES_MAX;
@@ -338,7 +337,7 @@ impl Follower {
             clock: is_behind.then(|| Box::new(env.owned().clock().clone())),
             objects: objects.map(Box::new),
         };
-        let body = match reported_headroom(env) {
+        let body = match env.cx.table.headroom() {
             Some(headroom) => {
                 let unapplied =
                     acceptor.vote().filter(|(_, entry)| !env.has_applied(entry.head.last));
@@ -386,7 +385,7 @@ fn is_disk_behind(env: &Env<'_, '_>) -> bool {
 }
 
 fn has_room(env: &Env<'_, '_>, entry: &LogEntry) -> bool {
-    let fits = || !env.is_full() && reported_headroom(env).is_none_or(|bytes| entry.fits(bytes));
+    let fits = || !env.is_full() && env.cx.table.headroom().is_none_or(|bytes| entry.fits(bytes));
     !is_disk_behind(env) && (!entry.adds || fits())
 }
 
@@ -395,10 +394,5 @@ fn has_room(env: &Env<'_, '_>, entry: &LogEntry) -> bool {
 fn fits_reserve(env: &Env<'_, '_>, entry: &LogEntry) -> bool {
     const SMALL_ENTRY_BYTES: usize = 256 * 1024;
     !entry.adds
-        || reported_headroom(env).is_none_or(|bytes| entry.bytes() <= bytes + SMALL_ENTRY_BYTES)
-}
-
-/// The headroom of this disk, if it is low and the feature level allows reporting it.
-fn reported_headroom(env: &Env<'_, '_>) -> Option<usize> {
-    env.cx.table.headroom().filter(|_| env.cx.view.supports(Capability::HealthReports))
+        || env.cx.table.headroom().is_none_or(|bytes| entry.bytes() <= bytes + SMALL_ENTRY_BYTES)
 }

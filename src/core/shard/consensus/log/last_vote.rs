@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::acceptor::{Acceptor, rank};
 use super::follower::Follower;
 use crate::limits::LOG_QUIET_MS;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Work;
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Phase, Vote};
@@ -71,7 +71,7 @@ pub(crate) fn settle(
         LastVote::Recent(due)
     } else if env.cx.is_busy(Work::Write, vote.0.node, acceptor.voted_at()) {
         LastVote::Recent(env.cx.recheck_at())
-    } else if planted(ExtraBug::LogSlotLeftPending) {
+    } else if planted(Bug::LogSlotLeftPending) {
         LastVote::Settled
     } else {
         LastVote::Pending

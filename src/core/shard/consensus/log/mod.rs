@@ -22,13 +22,12 @@ use super::timers::Alarm;
 use super::unchanged;
 use crate::api::deadline::Deadline;
 use crate::api::size::Size;
-use crate::api::{Capability, Lag, Replication};
+use crate::api::{Lag, Replication};
 use crate::causality::{Dot, NodeId, PartitionClock};
-use crate::cluster::LayoutRingExt;
 use crate::hash::BucketId;
 use crate::limits::LOG_QUEUE_REQUESTS_MAX;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Work};
 use crate::shard::protocol::consensus::{
     Abridged, Append, Ballot, Basis, Body, Done, Envelope, GuardId, Phase, Task, VoterStatus,
@@ -396,11 +395,9 @@ impl Replica {
         }
         let Some((ballot, successor)) = handoff else { return Some(leader) };
         self.on_hand_off(ballot, successor, env.now());
-        if env.cx.view.supports(Capability::LeaderHandOff) {
-            let (quorums, me) = (env.quorums, env.me);
-            for node in quorums.members().filter(|&node| node != me) {
-                env.send(node, Body::HandOff { ballot, successor });
-            }
+        let (quorums, me) = (env.quorums, env.me);
+        for node in quorums.members().filter(|&node| node != me) {
+            env.send(node, Body::HandOff { ballot, successor });
         }
         leader.resign(env, Some(successor));
         None
@@ -527,7 +524,7 @@ impl Replica {
     #[cold]
     fn on_outbid(&mut self, env: &Env<'_, '_>, from: NodeId, by: Ballot) {
         (self.highest, self.following_since) = (by, env.now());
-        if planted(ExtraBug::OutbidsAtOnce) {
+        if planted(Bug::OutbidsAtOnce) {
             return;
         }
         if !env.quorums.has_primary && !env.cx.view.reaches(by.node) {
@@ -613,7 +610,6 @@ impl Replica {
             let size = Size::of_bytes(vote.as_ref().map_or(0, |(_, entry)| entry.bytes()));
             self.last_promise = (ballot, env.now().plus_ms(size.repeat_pause_ms()));
             if env.quorums.has_lost_majority()
-                && env.cx.view.supports(Capability::SurvivorReconciliation)
                 && let Some(survivor) = survivors::own_report(env)
             {
                 env.send_durably(from, Body::Survivor(Box::new(survivor)));

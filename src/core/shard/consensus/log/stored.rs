@@ -1,7 +1,8 @@
 //! The encodings of an acceptor's record.
 //!
-//! The first entry of the record holds the [`State`]. Below feature level 5 it is in postcard
-//! encoding. From then on it has the same fields in the same order, with four differences:
+//! The first entry of the record holds the [`State`]. If its dot is [`StoredVote::DOT`], it has the
+//! encoding of this file. Under any other dot it is in postcard encoding, which is only read. Both
+//! have the same fields in the same order, and this encoding has four differences:
 //!
 //! - Tokens, actors, timestamps and request fingerprints are u64, because varints of that size are
 //!   slow.
@@ -15,9 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
-use crate::api::Capability;
 use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, Token};
 use crate::limits::COLLECTION_PAGE_BYTES;
@@ -25,24 +24,20 @@ use crate::shard::protocol::consensus::{Ballot, EntryId, Head, LogEntry, Vote, W
 use crate::shard::protocol::packer::pack;
 use crate::shard::protocol::{ReplicaItem, encode};
 use crate::shard::replica::StoredVote;
-use crate::shard::view::ShardView;
 use crate::time::Hlc;
 
-/// The dot of the entry that holds the state below feature level 5.
-const POSTCARD_DOT: Dot = Dot { actor: Actor(0), seq: 1 };
 /// No shorter payload is shared, even if pages are tiny.
 const VALUE_BYTES_LEAST: usize = 8;
 /// Room for the state with one small write, in bytes.
 const STATE_BYTES_LIKELY: usize = 640;
 
 /// What an acceptor must remember across a restart.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct State {
     pub(crate) promised: Ballot,
     pub(crate) vote: Option<Vote>,
     pub(crate) is_lost: bool,
     /// Whether the replica has ever locked keys for a round (`leader/guard.rs`).
-    #[serde(skip)]
     pub(crate) has_guards: bool,
 }
 
@@ -60,11 +55,12 @@ struct Reader<'a> {
 }
 
 impl State {
-    /// Decodes the object of a record of any feature level.
+    /// Decodes the object of a record in either encoding.
     pub(crate) fn decode(object: &Object) -> Option<Self> {
         let (first, values) = object.entries.split_first()?;
         if first.dot != StoredVote::DOT {
-            return postcard::from_bytes(&first.payload).ok();
+            let (promised, vote, is_lost) = postcard::from_bytes(&first.payload).ok()?;
+            return Some(Self { promised, vote, is_lost, has_guards: false });
         }
         let (promised, bytes) = postcard::take_from_bytes(&first.payload).ok()?;
         let mut reader = Reader { bytes, values, promised };
@@ -72,15 +68,6 @@ impl State {
         let vote =
             if has_vote { Some((reader.ballot()?, Arc::new(reader.log_entry()?))) } else { None };
         Some(Self { promised, vote, is_lost: reader.take()?, has_guards: !reader.bytes.is_empty() })
-    }
-
-    /// Encodes the state as it is stored below feature level 5.
-    pub(super) fn to_postcard(&self) -> Object {
-        let bytes = STATE_BYTES_LIKELY + self.vote.as_ref().map_or(0, |(_, entry)| entry.bytes());
-        let payload = postcard::to_extend(self, Vec::with_capacity(bytes))
-            .expect("a record can be encoded into memory");
-        let entries = vec![Entry::register(POSTCARD_DOT, Hlc(0), payload.into())];
-        Object { entries, ..Object::default() }
     }
 
     /// The encoded state, and the further entries for payloads of at least `value_bytes_min`.
@@ -101,10 +88,9 @@ impl State {
     }
 }
 
-/// The length from which the store shares payloads: that of a page. `None` below feature level 5.
-pub(crate) fn value_bytes_min(view: &ShardView, page_bytes: Option<usize>) -> Option<usize> {
-    view.supports(Capability::SharedPayloads)
-        .then(|| page_bytes.unwrap_or(COLLECTION_PAGE_BYTES).max(VALUE_BYTES_LEAST))
+/// The length from which the store shares payloads: that of a page.
+pub(crate) fn value_bytes_min(page_bytes: Option<usize>) -> usize {
+    page_bytes.unwrap_or(COLLECTION_PAGE_BYTES).max(VALUE_BYTES_LEAST)
 }
 
 impl Writer {
@@ -289,8 +275,9 @@ mod tests {
         };
         let entries = vec![sibling(127, "a long one"), sibling(128, ""), sibling(129, "another")];
         let object = Object { entries, ctx: [dot(129)].into_iter().collect() };
-        let (id, existed, owed) = (RequestId(5), true, false);
-        let stamp = Some(Stamp { id, at_ms: 6, dot: dot(129), print: 7, existed, owed });
+        let (id, existed, in_logged_batch) = (RequestId(5), true, false);
+        let stamp =
+            Some(Stamp { id, at_ms: 6, dot: dot(129), fingerprint: 7, existed, in_logged_batch });
         let item = ReplicaItem { key: Key::plain("key"), object, dots: vec![dot(129)], stamp };
         let head = Head {
             id: EntryId { ballot: ballot(9), index: 500 },
@@ -304,8 +291,19 @@ mod tests {
         State { promised: ballot(9), vote, is_lost: true, has_guards: false }
     }
 
+    /// The checksum fails if a type within a vote changes, after which the reader needs a copy of
+    /// the type as it was stored.
     #[test]
-    fn a_state_survives_both_encodings_and_no_part_of_one_passes_for_it() {
+    fn a_state_in_postcard_encoding_is_read() {
+        let state = state_with_a_vote();
+        let payload = encode(&(state.promised, &state.vote, state.is_lost));
+        assert_eq!(crc32c::crc32c(&payload), 87_753_935);
+        let entries = vec![Entry::register(Dot { actor: Actor(0), seq: 1 }, Hlc(0), payload)];
+        assert_eq!(State::decode(&Object { entries, ..Object::default() }), Some(state));
+    }
+
+    #[test]
+    fn a_state_survives_its_encoding_and_no_part_of_it_passes_for_a_state() {
         let decode = |bytes: &[u8], values: &[Entry]| {
             let first = Entry::register(StoredVote::DOT, Hlc(0), bytes.to_vec().into());
             State::decode(&Object { entries: [&[first], values].concat(), ..Object::default() })
@@ -313,7 +311,6 @@ mod tests {
         for (state, bytes_min, separated) in
             [(State::default(), 1, 0), (state_with_a_vote(), 99, 0), (state_with_a_vote(), 5, 2)]
         {
-            assert_eq!(State::decode(&state.to_postcard()).as_ref(), Some(&state));
             let (bytes, values) = state.encode(bytes_min);
             assert_eq!(values.len(), separated);
             assert_eq!(decode(&bytes, &values), Some(state));

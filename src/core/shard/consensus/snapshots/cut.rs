@@ -12,7 +12,7 @@ use crate::api::{CutQuestion, CutStep};
 use crate::causality::Dot;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 /// What a snapshot of a cut knows besides its keys.
 #[derive(Debug, Default)]
@@ -80,7 +80,7 @@ impl Snapshot {
     fn take_step(&mut self, CutQuestion { cut, step }: CutQuestion) -> bool {
         let Some(member) = self.member().filter(|member| member.cut == cut) else { return false };
         match step {
-            CutStep::Align(_) | CutStep::Confirm(_) if planted(ExtraBug::CutNotAligned) => true,
+            CutStep::Align(_) | CutStep::Confirm(_) if planted(Bug::CutNotAligned) => true,
             CutStep::Align(attempt) if attempt > member.attempt => {
                 (member.attempt, member.is_calm) = (attempt, member.settled.is_some());
                 let Some(last) = member.settled else { return false };

@@ -23,7 +23,7 @@ use crate::causality::{Dot, Entry, Object};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::SNAPSHOTS_MAX;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::aborted;
 use crate::shard::protocol::PAGE_BUCKET;
 use crate::shard::protocol::consensus::{EntryId, payload_bytes};
@@ -236,7 +236,7 @@ impl Former {
     /// Keeps the object that a key held before its first change. Returns the bytes that this adds.
     fn keep_object(&mut self, key: &Key, object: &Object) -> usize {
         let mut is_kept = self.objects.contains_key(key);
-        if planted(ExtraBug::SnapshotKeepsLaterValue) {
+        if planted(Bug::SnapshotKeepsLaterValue) {
             is_kept = false;
         }
         if is_kept {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::*;
 use crate::api::collection::Kind;
 use crate::api::transaction::Arrival;
-use crate::api::{Consistency, Fault, Known};
+use crate::api::{Fault, Known};
 use crate::causality::Actor;
 use crate::limits::{INTENT_PATIENCE_MS, INTENTS_MAX};
 use crate::shard::calls::log_requests::submit_step;
@@ -18,7 +18,7 @@ use crate::shard::protocol::steps::{
     Action, AttemptId, Change, Fetched, Home, KeyUse, KeyValue, Part, Permit, RequestName,
     Resolution, Step, StepReply, Wanted,
 };
-use crate::shard::protocol::{Copies, LEDGER_BUCKET, Origin, Output, Ticket, encode};
+use crate::shard::protocol::{Copies, LEDGER_BUCKET, Origin, Output, Ticket};
 use crate::shard::replica::Table;
 use crate::shard::tests::harness::world::{Open, delete};
 use crate::time::{Hlc, Mono};
@@ -62,7 +62,7 @@ impl Attempt {
             permit: self.at_home.permit,
             part: Some(blind_set("home")),
             others: vec![partition(&counter())],
-            result: encode(&Reply::Count(7)),
+            result: Reply::Count(7).to_stored(),
         };
         run(
             world,
@@ -77,7 +77,7 @@ impl Attempt {
 }
 
 fn two_logs() -> World {
-    upgraded_world_of(1, 2)
+    settled_world_of(1, 2)
 }
 
 fn partition(key: &Key) -> PartitionId {
@@ -235,7 +235,7 @@ fn a_late_prepare_does_not_recreate_the_intent_that_its_home_has_committed() {
     let home = Home { partition: partition(key), log };
     let prepare = step(id, key, Action::Prepare { permit, home, part: blind_set("10") });
     assert!(is_done(&run(world, key, prepare.clone())));
-    let (others, result) = (vec![partition(&home_key())], encode(&Reply::Count(7)));
+    let (others, result) = (vec![partition(&home_key())], Reply::Count(7).to_stored());
     let commit = step(id, key, Action::Commit { permit, part: None, others, result });
     assert!(is_done(&run(world, key, commit)));
     assert_eq!(count(&world.call(0, increment())), 11);

@@ -1,6 +1,6 @@
 //! Leaders that are full, stop or crash, and what they leave behind.
 
-use super::{count, counter, increment, leaders, pass, upgraded_world, upgraded_world_of, value};
+use super::{count, counter, increment, leaders, pass, settled_world, settled_world_of, value};
 use crate::api::{
     Attempt, Command, Condition, Expiry, Fault, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
 };
@@ -14,7 +14,7 @@ use crate::time::ClockCheck;
 #[test]
 fn a_leader_without_room_hands_over_and_no_request_fails() {
     for is_memory in [false, true] {
-        let mut world = upgraded_world(1);
+        let mut world = settled_world(1);
         let table = world.table(0, &counter());
         (table.full, table.out_of_memory) = (!is_memory, is_memory);
         for (via, expected) in [0, 1, 2, 0].into_iter().zip(2..) {
@@ -27,7 +27,7 @@ fn a_leader_without_room_hands_over_and_no_request_fails() {
 /// A coordinator has given up on both other replicas, so the full one does not decline to lead.
 #[test]
 fn a_full_candidate_that_is_behind_yields_to_a_replica_that_is_not() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     world.table(0, &counter()).full = true;
     for expected in 2..5 {
         assert_eq!(count(&world.call(1, increment())), expected);
@@ -64,7 +64,7 @@ fn a_request_that_timed_out_keeps_the_next_one_from_the_silent_replica() {
 /// The put that hangs belongs to another partition, so the leader still answers itself in time.
 #[test]
 fn a_full_leader_hands_over_also_if_its_disk_has_stalled() {
-    let mut world = upgraded_world_of(1, 2);
+    let mut world = settled_world_of(1, 2);
     let mut keys = (0..).map(|number| Key::plain(format!("k{number}")));
     let other = keys.find(|key| world.place(key).0 != world.place(&counter()).0).unwrap();
     let sync_us = std::mem::replace(&mut world.faults.sync_us, 1 << 40);
@@ -79,7 +79,7 @@ fn a_full_leader_hands_over_also_if_its_disk_has_stalled() {
 #[test]
 fn without_any_room_the_log_still_deletes_and_memory_is_not_needed_for_a_ttl() {
     for (is_memory, fault) in [(false, Fault::DiskFull), (true, Fault::OutOfMemory)] {
-        let mut world = upgraded_world(1);
+        let mut world = settled_world(1);
         for node in 0..3 {
             let table = world.table(node, &counter());
             (table.full, table.out_of_memory) = (!is_memory, is_memory);
@@ -97,7 +97,7 @@ fn without_any_room_the_log_still_deletes_and_memory_is_not_needed_for_a_ttl() {
 #[test]
 fn a_full_leader_learns_that_a_second_replica_has_room_again() {
     for seed in 0..8 {
-        let mut world = upgraded_world(seed);
+        let mut world = settled_world(seed);
         for node in [0, 2] {
             world.table(node, &counter()).full = true;
         }
@@ -117,7 +117,7 @@ fn a_full_leader_learns_that_a_second_replica_has_room_again() {
 #[test]
 fn an_increment_without_an_id_is_applied_once_whenever_its_leader_goes() {
     for (events, is_graceful) in (0..45).flat_map(|events| [(events, false), (events, true)]) {
-        let mut world = upgraded_world(events);
+        let mut world = settled_world(events);
         let ticket = world.ask(2, 0, increment());
         (0..events).for_each(|_| _ = world.step_once());
         if is_graceful {
@@ -140,7 +140,7 @@ fn an_increment_without_an_id_is_applied_once_whenever_its_leader_goes() {
 fn a_pending_entry_is_decided_without_a_further_write() {
     let mut applied = 0;
     for events in 0..30 {
-        let mut world = upgraded_world(events);
+        let mut world = settled_world(events);
         world.ask(0, 0, increment());
         (0..events).for_each(|_| _ = world.step_once());
         world.crash(0);
@@ -157,7 +157,7 @@ fn a_pending_entry_is_decided_without_a_further_write() {
 #[test]
 fn an_applied_entry_drops_its_values_and_the_next_leader_continues_from_it() {
     for bytes in [1_000, 100_000] {
-        let mut world = upgraded_world(1);
+        let mut world = settled_world(1);
         let (key, value) = (Key::plain("large"), vec![b'v'; bytes].into());
         let set = Command::Set { key, value, expiry: Expiry::Never, condition: Condition::Absent };
         world.crash(2);
@@ -189,7 +189,7 @@ fn results_that_a_fast_clock_dropped_do_not_block_new_ids_once_a_majority_confir
         world.call(1, request)
     };
     let is_unknown = |reply: Reply| matches!(reply, Reply::Fault(Fault::OutcomeUnknown { .. }));
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     let early = with_new_id(&mut world);
     assert_eq!(count(&world.call(1, early.clone())), 2);
     world.clock_lead_ms = 3_600_000;
@@ -215,7 +215,7 @@ fn results_that_a_fast_clock_dropped_do_not_block_new_ids_once_a_majority_confir
 /// Node 1 is full, so anti-entropy cannot bring it the value that its own vote holds.
 #[test]
 fn a_full_replica_applies_its_vote_when_the_entry_is_proposed_without_values() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     let read = || Request::new(Op::Conditional(Box::new(Command::Get { key: counter() })));
     world.cut.insert((0, 2));
     world.ask(0, 0, increment());
@@ -244,7 +244,7 @@ fn a_full_replica_applies_its_vote_when_the_entry_is_proposed_without_values() {
 /// An impatient coordinator asks node 2 to lead, whose catch-up takes long.
 #[test]
 fn a_candidate_that_is_far_behind_yields_to_the_majority() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     world.loses_syncs = true;
     world.cut = [(0, 2), (1, 2)].into();
     for expected in 2..5 {

@@ -2,7 +2,6 @@
 
 use super::intents::{blind_set, born, is_done, read, reply_to, run, step};
 use super::*;
-use crate::api::Consistency;
 use crate::shard::protocol::steps::{
     Action, AttemptId, Fetched, Home, KeyUse, Part, Resolution, Step, StepReply, Wanted,
 };
@@ -26,7 +25,7 @@ fn prepare(&Fetched { permit, log, .. }: &Fetched, part: Part) -> Action {
 
 /// Attempt 1 locks the counter, and attempt 2 reads it.
 fn locked_read(is_read_only: bool) -> (World, Fetched) {
-    let mut world = upgraded_world_of(1, 2);
+    let mut world = settled_world_of(1, 2);
     let permitted = fetch(&mut world, 1, Action::Read { wanted: Wanted::Nothing, is_read_only });
     let part = Part { uses: vec![KeyUse::default()], ..Part::default() };
     assert!(is_done(&take_step(&mut world, 1, prepare(&permitted, part))));

@@ -12,7 +12,9 @@ mod only_changes;
 mod repeated_commits;
 
 use super::leader::POLL_MS;
-use crate::api::{Command, Expiry, OnlyIf, Op, Reply, Request, RequestId, WriteContext};
+use crate::api::{
+    Command, Consistency, Expiry, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
+};
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::consensus::{Ballot, Body, Envelope};
 use crate::shard::protocol::{Input, Message};
@@ -25,11 +27,11 @@ fn world(sync_us: u64) -> World {
 }
 
 /// The same with a counter of 1 whose log node 0 leads, and settled clocks.
-fn upgraded_world(seed: u64) -> World {
-    upgraded_world_of(seed, 1)
+fn settled_world(seed: u64) -> World {
+    settled_world_of(seed, 1)
 }
 
-fn upgraded_world_of(seed: u64, partitions: u16) -> World {
+fn settled_world_of(seed: u64, partitions: u16) -> World {
     let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
     let mut world = World::new(seed, 3, 1, 3, partitions, faults);
     assert_eq!(count(&world.call(0, increment())), 1);
@@ -88,7 +90,7 @@ fn replicas_that_each_take_another_for_the_leader_elect_one() {
 
 #[test]
 fn a_leader_stops_polling_once_every_replica_has_applied_its_entry() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     assert_eq!(count(&world.call(0, increment())), 2);
     pass(&mut world, 10);
     let wake = world.nodes[0].units[0].shard.features.consensus.deadline();
@@ -99,7 +101,7 @@ fn a_leader_stops_polling_once_every_replica_has_applied_its_entry() {
 fn a_read_asks_a_bare_majority_and_the_others_when_one_of_them_is_silent() {
     let read = || Request::new(Op::Conditional(Box::new(Command::Get { key: counter() })));
     for silent in [1, 2] {
-        let mut world = upgraded_world(1);
+        let mut world = settled_world(1);
         let before = world.sent["log append"];
         assert!(matches!(world.call(0, read()), Reply::Read(_)));
         pass(&mut world, 4 * POLL_MS);
@@ -132,15 +134,15 @@ fn leaders_on_slow_disks_do_not_outbid_each_other_for_ever() {
 /// An earlier attempt may have gone through the log, and was then acknowledged before the SET.
 #[test]
 fn a_stalled_expire_leaves_a_later_value_alone() {
-    // From level 3 on, EXPIRE goes straight to the log and is not forwarded.
-    let (mut world, key) = (world(200).at_level(2), Key::plain("counter"));
+    let (mut world, key) = (world(200), Key::plain("counter"));
     assert!(matches!(world.call(0, increment()), Reply::Written(_)));
     let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
     world.run_until(world.now.mono.plus_ms(1_000));
     world.call(0, put(&key, "later", WriteContext::Known));
     world.run_until(world.now.mono.plus_ms(2_000));
     let stalled = expire(&key, Expiry::After(60_000), OnlyIf { ends: None, later: None });
-    let reply = world.call(1, Request { request_id, ..stalled });
+    // At a majority, EXPIRE goes straight to the log.
+    let reply = world.call(1, Request { request_id, level: Consistency::One, ..stalled });
     assert!(matches!(reply, Reply::Fault(_)), "{reply:?}");
     let Reply::Read(read) = world.call(2, get(&key)) else { panic!("the key is readable") };
     assert_eq!((&*read.siblings[0].payload, read.siblings[0].expiry_ms), (&b"later"[..], 0));

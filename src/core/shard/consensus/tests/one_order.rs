@@ -1,6 +1,6 @@
 //! A plain write races with an increment, at every distance in events and through every node.
 
-use super::{count, counter, increment, pass, upgraded_world, value};
+use super::{count, counter, increment, pass, settled_world, value};
 use crate::api::{
     Attempt, BatchKind, Command, Condition, Consistency, Expiry, Item, Op, Outcome, Reply, Request,
     RequestId, WriteContext,
@@ -11,7 +11,7 @@ use crate::shard::tests::harness::world::{delete, put};
 /// value two seconds later.
 fn races(plain: impl Fn() -> Request) -> Vec<(Reply, u64, Option<String>)> {
     let race = |seed: u64| {
-        let mut world = upgraded_world(seed);
+        let mut world = settled_world(seed);
         let (via, events) = (usize::try_from(seed % 3).unwrap(), seed / 6);
         let mut requests = [(via, plain()), (2, increment())];
         requests.rotate_left(usize::try_from(seed / 3 % 2).unwrap());
@@ -67,7 +67,7 @@ fn an_increment_that_lost_against_a_set_does_not_return_when_that_expires() {
 fn a_leader_that_is_unsure_of_its_clock_does_not_write_past_a_failed_read() {
     let batch = Op::Batch { items: vec![Item::new(counter(), "7")], kind: BatchKind::Any };
     for request in [put(&counter(), "7", WriteContext::Known), Request::new(batch)] {
-        let mut world = upgraded_world(1);
+        let mut world = settled_world(1);
         world.crash(2);
         world.restart_rebuilding(1);
         let reply = world.call(0, request.clone());
@@ -84,7 +84,7 @@ fn a_leader_that_is_unsure_of_its_clock_does_not_write_past_a_failed_read() {
 #[test]
 fn a_batch_that_was_deleted_is_not_applied_by_a_second_leader() {
     for holders in [1, 2] {
-        let mut world = upgraded_world(1);
+        let mut world = settled_world(1);
         world.loses_syncs = true;
         let op = Op::Batch { items: vec![Item::new(counter(), "7")], kind: BatchKind::Any };
         let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
@@ -104,7 +104,7 @@ fn a_batch_that_was_deleted_is_not_applied_by_a_second_leader() {
 #[test]
 fn a_batch_that_the_log_has_replaced_is_not_applied_by_a_second_leader() {
     for (lost, events) in [0, 1].into_iter().flat_map(|node| (0..6).map(move |it| (node, it))) {
-        let mut world = upgraded_world(1);
+        let mut world = settled_world(1);
         world.loses_syncs = true;
         let op = Op::Batch { items: vec![Item::new(counter(), "7")], kind: BatchKind::Any };
         let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
@@ -128,7 +128,7 @@ fn a_batch_that_the_log_has_replaced_is_not_applied_by_a_second_leader() {
 /// The leader knows its value from the index alone, and the others hold an older, expired sibling.
 #[test]
 fn a_delete_through_the_log_reports_a_value_that_is_newer_than_an_expired_sibling() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     world.loses_syncs = true;
     world.cut.extend([(0, 1), (0, 2)]);
     let (old, context, expiry) = ("old".into(), WriteContext::Known, Expiry::After(20));

@@ -1,10 +1,10 @@
-//! The short ways to a decision at feature level 4.
+//! The short ways to a decision.
 
 use super::*;
 
 #[test]
 fn an_uncontended_write_takes_one_offer_and_one_notice_for_each_other_replica() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     world.sent.clear();
     assert_eq!(count(&world.call(0, increment())), 2);
     pass(&mut world, 1_000);

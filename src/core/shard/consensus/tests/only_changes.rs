@@ -1,7 +1,7 @@
-//! What feature level 5 neither sends nor stores: deletes of absent keys, and unchanged values.
+//! What a log neither sends nor stores: deletes of absent keys, and unchanged values.
 
 use super::*;
-use crate::api::{Attempt, Condition, Consistency};
+use crate::api::{Attempt, Condition};
 use crate::shard::tests::harness::world::delete;
 
 fn large() -> String {
@@ -39,7 +39,7 @@ fn assert_renewed_everywhere(world: &mut World) {
 
 #[test]
 fn a_delete_of_an_absent_key_is_written_only_if_it_has_more_to_do() {
-    let (mut world, plain) = (upgraded_world(1), || delete(&Key::plain("absent")));
+    let (mut world, plain) = (settled_world(1), || delete(&Key::plain("absent")));
     assert!(!is_written(&mut world, plain()));
     for request in [
         Request { level: Consistency::All, ..plain() },
@@ -48,7 +48,6 @@ fn a_delete_of_an_absent_key_is_written_only_if_it_has_more_to_do() {
     ] {
         assert!(is_written(&mut world, request.clone()), "{request:?}");
     }
-    assert!(is_written(&mut super::world(200).at_level(4), plain()));
 }
 
 #[test]
@@ -62,7 +61,7 @@ fn the_only_replica_does_not_write_a_delete_of_an_absent_key() {
 
 #[test]
 fn a_retried_delete_of_an_absent_key_leaves_a_later_value_alone() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     world.call(0, delete(&counter()));
     let first = Request { request_id: Some(RequestId(1 << 64)), ..delete(&counter()) };
     world.call(0, first.clone());
@@ -73,7 +72,7 @@ fn a_retried_delete_of_an_absent_key_leaves_a_later_value_alone() {
 
 #[test]
 fn a_delete_that_only_the_leader_knows_is_written_again() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     world.loses_syncs = true;
     world.cut.extend([(0, 1), (0, 2)]);
     world.call(0, Request { level: Consistency::One, ..delete(&counter()) });
@@ -86,23 +85,23 @@ fn a_delete_that_only_the_leader_knows_is_written_again() {
 
 #[test]
 fn replicas_take_an_unchanged_value_from_their_own_copies() {
-    for (level, cold, abridged) in [(5, 0, Some(&10)), (5, 50, Some(&10)), (4, 0, None)] {
+    for cold in [0, 50] {
         let faults = Faults { delay_us: 200, sync_us: 200, cold, ..Faults::default() };
-        let mut world = World::new(1, 3, 1, 3, 1, faults).at_level(level);
+        let mut world = World::new(1, 3, 1, 3, 1, faults);
         world.call(0, set_large());
         for _ in 0..5 {
             pass(&mut world, 40);
             assert!(world.call(0, getex()).has_written());
         }
         assert_renewed_everywhere(&mut world);
-        assert_eq!(world.sent.get("log abridged entry"), abridged, "{level} {cold}");
+        assert_eq!(world.sent.get("log abridged entry"), Some(&10), "{cold}");
         assert_eq!(world.sent.get("log value request"), None);
     }
 }
 
 #[test]
 fn a_replica_that_lacks_an_unchanged_value_gets_it_from_the_leader() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     world.cut.insert((0, 2));
     world.call(0, set_large());
     pass(&mut world, 10);
@@ -114,7 +113,7 @@ fn a_replica_that_lacks_an_unchanged_value_gets_it_from_the_leader() {
 
 #[test]
 fn the_next_leader_answers_a_retried_getex_with_the_value_that_it_first_read() {
-    let mut world = upgraded_world(1);
+    let mut world = settled_world(1);
     world.call(0, set_large());
     let first = Request { request_id: Some(RequestId::of_node(world.now.unix_ms, 7)), ..getex() };
     world.call(0, first.clone());

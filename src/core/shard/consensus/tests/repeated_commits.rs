@@ -18,7 +18,7 @@ const TIMEOUT_MS: u32 = 2_000;
 
 /// Node 2 sends a commit twice. Returns its result, if it then hears only these answers.
 fn outcome(answers: [(usize, Done); 2]) -> Reply {
-    let (mut world, partition, ticket) = (upgraded_world(1), PartitionId(0), Ticket(u64::MAX));
+    let (mut world, partition, ticket) = (settled_world(1), PartitionId(0), Ticket(u64::MAX));
     world.call(2, increment());
     pass(&mut world, 100);
     world.cut.extend([(0, 2), (1, 2)]);

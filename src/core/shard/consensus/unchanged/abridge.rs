@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::api::Capability;
 use crate::causality::{Dot, Object};
 use crate::hash::Key;
 use crate::shard::consensus::env::Env;
@@ -28,16 +27,10 @@ impl LargeValues {
         objects: impl Iterator<Item = (&'a Key, &'a Object)>,
     ) -> Self {
         let mut values = Self::default();
-        for (key, object) in objects {
+        for (key, object) in objects.filter(|_| !env.quorums.is_single()) {
             for entry in object.entries.iter().filter(|entry| entry.payload.len() >= env.page_bytes)
             {
-                if env.cx.view.supports(Capability::SharedPayloads) && !env.quorums.is_single() {
-                    values
-                        .0
-                        .entry(key.clone())
-                        .or_default()
-                        .push((entry.dot, entry.payload.clone()));
-                }
+                values.0.entry(key.clone()).or_default().push((entry.dot, entry.payload.clone()));
             }
         }
         values

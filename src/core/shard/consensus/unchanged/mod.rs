@@ -1,9 +1,9 @@
 //! Keeps a large value out of the log's messages when only its expiry changes.
 //!
-//! From feature level 5 on, a leader sends an *abridged* entry, which names each value that it
-//! keeps by the dot of the old version. A replica restores the entry from its own copy before it
-//! looks at the message. So votes always hold whole entries, and to Paxos an abridged message is
-//! only one that may be late or lost. A value is large if it would fill a page of a collection.
+//! A leader sends an *abridged* entry, which names each value that it keeps by the dot of the old
+//! version. A replica restores the entry from its own copy before it looks at the message. So votes
+//! always hold whole entries, and to Paxos an abridged message is only one that may be late or
+//! lost. A value is large if it would fill a page of a collection.
 //!
 //! A stored vote cannot be abridged too, because a plain write may replace the replica's copy of
 //! the value before the entry is decided.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::causality::Entry;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Abridged, Append, Basis, Body, LogEntry, OmittedValue};
@@ -44,7 +44,7 @@ pub(crate) fn unpack(
     Abridged { mut append, basis, omitted }: Abridged,
 ) -> (Box<Append>, Option<Arc<Basis>>) {
     let mut is_complete = omitted.is_empty();
-    if planted(ExtraBug::VoteWithoutValue) {
+    if planted(Bug::VoteWithoutValue) {
         is_complete = true;
     }
     if is_complete {

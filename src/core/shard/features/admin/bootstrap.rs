@@ -51,7 +51,11 @@ impl Bootstrap {
 
     /// Takes the waiting requests once the node has a cluster, or will never have one.
     pub(crate) fn take_ready(&mut self, cx: &Context<'_>) -> Vec<(Ticket, Box<Request>)> {
-        if cx.view.get().is_none_or(|view| matches!(view.phase, Phase::Unborn(_))) {
+        if cx
+            .view
+            .get()
+            .is_none_or(|view| matches!(view.phase, Phase::Unborn(_) | Phase::Upgrading(_)))
+        {
             return Vec::new();
         }
         let resume = |(deadline, ticket, mut request): (Deadline, Ticket, Box<Request>)| {

@@ -4,13 +4,14 @@
 //! An earlier change may still be undecided, so the reply rests on a layout that has settled all
 //! ballots from before the request (`cluster/layout/settling.rs`). The change's own ballot does
 //! that. A request that changes nothing, or is refused, asks for a ballot of its own.
+//!
+//! A node that reaches no majority proposes nothing, so its timeout is a plain refusal.
 
 use super::partitioning::PartitioningOp;
 use super::propagation::PropagationOp;
 use crate::api::deadline::Deadline;
 use crate::api::search::Definition;
-use crate::api::{Capability, Consistency, Fault, Op, Request};
-use crate::cluster::LayoutExt;
+use crate::api::{Fault, Op, Request};
 use crate::hash::BucketId;
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::features::conversion;
@@ -28,6 +29,8 @@ pub(crate) struct DefineOp {
     deadline: Deadline,
     /// What the control plane was last asked for.
     asked: Option<Ask>,
+    /// Whether it was ever asked for the change itself.
+    is_proposed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +58,13 @@ impl Operation for DefineOp {
 
     fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
+            Event::Timer if !self.is_proposed => {
+                let detail = String::from(
+                    "too few voters answered to change a bucket; nothing was applied; `peerage \
+                     status` shows which are down or stalled",
+                );
+                cx.abort(self.origin, Fault::Unavailable { needed: 1, answered: 0, detail })
+            }
             Event::Timer => {
                 // A Paxos ballot may still be in flight, so the outcome is unknown.
                 let id = cx.new_request_id();
@@ -81,27 +91,16 @@ impl DefineOp {
     pub(crate) fn start(
         cx: &mut Context<'_>,
         ticket: Ticket,
-        mut change: Definition,
+        change: Definition,
         left_ms: u32,
     ) -> Result<(), Fault> {
-        if change.bucket.consistency() == Some(Consistency::Available)
-            && !cx.view.require_layout()?.supports(Capability::AvailableBuckets)
-        {
-            return Err(Capability::AvailableBuckets.refusal("a bucket with the level available"));
-        }
-        // Older nodes would take the reserved values of `local` and `each` for numbers.
-        if let Some(consistency) = change.bucket.consistency()
-            && !cx.view.require_layout()?.supports(Capability::Sites)
-        {
-            change.bucket.set_consistency(consistency.level().into());
-        }
         cx.view.require_layout()?;
         let (origin, since) = (Origin::Client(ticket), cx.now.mono);
         let deadline = Deadline::after(since, left_ms);
         let id = cx.operations.open();
         cx.start(
             id,
-            Box::new(Self { origin, change, since, deadline, asked: None }),
+            Box::new(Self { origin, change, since, deadline, asked: None, is_proposed: false }),
             Self::advance,
         );
         Ok(())
@@ -111,8 +110,9 @@ impl DefineOp {
     fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let Some(layout) = cx.view.layout() else { return Some(self) };
         let is_settled = cx.view.get().is_some_and(|view| view.settled_at >= Some(self.since));
+        let has_majority = layout.has_majority(|node| cx.view.reaches(node));
         // Without a majority nothing can be settled, and a refusal need not wait for its timeout.
-        let may_refuse = is_settled || !layout.has_majority(|node| cx.view.reaches(node));
+        let may_refuse = is_settled || !has_majority;
         let verdict = is_defined(cx.view, &self.change);
         if self.change.may_close_bucket() && !matches!(verdict, Err(Fault::NoBucket)) {
             let is_refused = verdict.is_err() || layout.needs_closing(&self.change);
@@ -126,6 +126,7 @@ impl DefineOp {
             };
         }
         match verdict {
+            Ok(false) if !has_majority => Some(self),
             Ok(false) => self.ask(cx, Ask::Change),
             Ok(true) if is_settled => {
                 let bucket = BucketId::named(&self.change.bucket.name);
@@ -152,6 +153,7 @@ impl DefineOp {
         } else {
             cx.out.index_changes.push((self.change.clone(), left_ms));
         }
+        self.is_proposed |= ask == Ask::Change;
         Some(self)
     }
 }

@@ -6,7 +6,6 @@
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Op, Reply, Request};
 use crate::hash::BucketId;
-use crate::redis::Evaluated;
 use crate::shard::calls::Context;
 use crate::shard::consensus::Consensus;
 use crate::shard::features::eviction::Evictor;
@@ -33,7 +32,7 @@ pub(crate) struct Census {
 
 impl Census {
     pub(crate) fn in_reply(reply: &Reply) -> Self {
-        let sums = Evaluated::in_reply(reply).map(Evaluated::sums).unwrap_or_default();
+        let sums = reply.sums();
         let [shares, writes, keys] = sums[..] else { return Self::default() };
         let confirmed = usize::try_from(shares / NODE_WEIGHT).unwrap_or(0);
         Self { confirmed, has_writes: writes > 0, has_keys: keys > 0 }

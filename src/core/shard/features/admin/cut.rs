@@ -1,10 +1,8 @@
 //! Takes the questions about a backup's cut to the snapshots of every shard, and pauses
 //! transactions across partitions meanwhile (`consensus/snapshots/cut.rs`).
 
-use bytes::Bytes;
-
 use crate::api::transaction::{Broadcast, Notice};
-use crate::api::{Capability, Command, CutQuestion, CutStep, Fault, Op, Request};
+use crate::api::{Command, CutQuestion, CutStep, Fault, Op, Request};
 use crate::shard::calls::Context;
 use crate::shard::consensus::Consensus;
 use crate::shard::features::changes::FeedBarrier;
@@ -27,17 +25,13 @@ pub(crate) fn begin(
     origin: Origin,
     (question, broadcast, left_ms): (CutQuestion, &Broadcast, u32),
 ) -> Result<(), Fault> {
-    if !cx.view.supports(Capability::Cuts) {
-        return Err(Capability::Cuts.refusal("a cut through all partitions"));
-    }
+    cx.view.require_layout()?;
     cx.operations.pause.on_step(question.step, cx.now.mono);
-    let ids = consensus.snapshots.answer(question).into_iter();
-    let mut names: Vec<Bytes> = ids.map(|id| id.to_string().into()).collect();
+    let snapshots = consensus.snapshots.answer(question);
     if question.step == CutStep::Repair {
         FeedBarrier::ask_for_missing(cx);
     }
-    if matches!(question.step, CutStep::Barrier | CutStep::Repair) {
-        names.push(FeedBarrier::report(cx, consensus.snapshots.last_writes(question.cut)));
-    }
-    BroadcastOp::begin_with_names(cx, redis, origin, broadcast, left_ms, &names)
+    let report = matches!(question.step, CutStep::Barrier | CutStep::Repair)
+        .then(|| FeedBarrier::report(cx, consensus.snapshots.last_writes(question.cut)));
+    BroadcastOp::begin_for_cut(cx, redis, origin, broadcast, left_ms, (snapshots, report))
 }

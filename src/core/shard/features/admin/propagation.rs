@@ -2,12 +2,11 @@
 //! has it, so that the client can rely on the change through any of them.
 //!
 //! Invariant: the reply is always a success. A member that is unreachable or too slow learns of the
-//! change by gossip. Below feature level 3 there is no census, so the reply does not wait.
+//! change by gossip.
 
 use super::census::{self, Census, MEMBER_PATIENCE_MS, RETRY_MS};
+use crate::api::Reply;
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Reply};
-use crate::cluster::LayoutExt;
 use crate::hash::BucketId;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::{Message, Origin};
@@ -64,11 +63,7 @@ impl PropagationOp {
     /// so the census asks for the newest one.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let left_ms = self.deadline.left_ms_ceil(cx.now.mono);
-        let Some(layout) = cx
-            .view
-            .layout()
-            .filter(|layout| layout.supports(Capability::BucketPropagation) && left_ms > 0)
-        else {
+        let Some(layout) = cx.view.layout().filter(|_| left_ms > 0) else {
             return cx.finish(self.origin, Reply::Defined { epoch: self.epoch });
         };
         self.asked = layout.roles.keys().filter(|&&node| cx.view.reaches(node)).count();

@@ -1,17 +1,16 @@
 //! VERIFY by keys: checks whether the replicas of a partition hold the same versions of every key.
 //!
-//! Range by range, each replica lists its keys and dots, with a digest of each value. Below feature
-//! level 3 it sends the values instead. For keys whose dots differ, each replica then reports its
-//! versions and vector clock, which shows which replica is behind. This finds what a clock
-//! comparison cannot: bit rot, or a clock that claims more than its replica holds.
+//! Range by range, each replica lists its keys and dots, with a digest of each value. For keys
+//! whose dots differ, each replica then reports its versions and vector clock, which shows which
+//! replica is behind. This finds what a clock comparison cannot: bit rot, or a clock that claims
+//! more than its replica holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::contents::{self, Version};
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Compared, Fault, Holding, Reply, Standing, Verified};
+use crate::api::{Compared, Fault, Holding, Reply, Standing, Verified};
 use crate::causality::{Dot, Object, has_expired};
-use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, SLOTS, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::ordering::CollectMap;
@@ -19,7 +18,6 @@ use crate::shard::calls::{
     CallState, Collector, Context, Event, Next, Operation, OperationId, Patience,
 };
 use crate::shard::protocol::{CallId, Message, Origin, PageOf, Seq};
-use crate::shard::replication::serve::range_read;
 use crate::shard::replication::{AntiEntropy, full_page};
 use crate::shard::view::{REPLICA_SET_MAX, ShardView};
 use crate::time::{Hlc, Mono};
@@ -61,8 +59,6 @@ pub(crate) struct VerifyKeysOp {
     stage: VerifyStage,
     equal_ms: u64,
     depth: Depth,
-    /// Whether the replicas send digests instead of values.
-    has_digests: bool,
     /// Where the current range begins, and how many ranges have been listed.
     cursor: Token,
     listings: u32,
@@ -94,7 +90,7 @@ impl Operation for VerifyKeysOp {
                 if refusal.is_some() {
                     self.standings[by.request_index] = Standing::Rebuilding;
                 }
-                self.lists.update(by, CallState::of(refusal, (self.versions(items), next)));
+                self.lists.update(by, CallState::of(refusal, (versions(items), next)));
             }
             Event::Answer(by, Message::ExplainReply { holding, .. }) => {
                 let (index, by) = by.in_group(REQUESTS_PER_ITEM);
@@ -128,10 +124,7 @@ impl VerifyKeysOp {
         let cursor = from.tokens(units).0;
         let partition = cursor.partition(layout.partitions);
         let next = partition.tokens(layout.partitions).1.0.checked_add(1);
-        let (next, has_digests) = (
-            next.map(|token| Token(token).partition(units)),
-            layout.supports(Capability::VerifyDigests),
-        );
+        let next = next.map(|token| Token(token).partition(units));
         let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
         let mut operation = Box::new(Self {
             id: cx.operations.open(),
@@ -143,7 +136,6 @@ impl VerifyKeysOp {
             stage: VerifyStage::Listing,
             equal_ms: anti_entropy.equal_ms(cx.view, partition),
             depth,
-            has_digests,
             cursor,
             listings: 0,
             next,
@@ -167,27 +159,8 @@ impl VerifyKeysOp {
         (self.cursor, self.listings) = (cursor, self.listings + 1);
         self.lists.iter_mut().for_each(|call| call.repeat(cx.now.mono));
         let partition = self.partition;
-        if self.has_digests {
-            self.send(cx, 0, |call| Message::AskDigests { call, partition, cursor });
-        } else {
-            self.send(cx, 0, |call| listing(call, partition, cursor));
-        }
+        self.send(cx, 0, |call| Message::AskDigests { call, partition, cursor });
         self.advance(cx)
-    }
-
-    /// The versions of the keys in a listing.
-    fn versions(&self, items: Vec<(Key, Object)>) -> BTreeMap<Key, Vec<Version>> {
-        let versions = |(key, mut object): (Key, Object)| {
-            if !self.has_digests {
-                object.entries.iter_mut().for_each(range_read::replace_value_by_digest);
-            }
-            (key, object.entries.into_iter().map(Version::of).collect())
-        };
-        items
-            .into_iter()
-            .filter(|(_, object)| !object.entries.is_empty())
-            .map(versions)
-            .collect_map()
     }
 
     /// A replica that becomes unreachable takes no further part, even if it comes back.
@@ -333,6 +306,13 @@ impl VerifyKeysOp {
         let reply = Reply::Verified(Verified { partitions: vec![compared], next: self.next });
         cx.finish(self.origin, reply)
     }
+}
+
+/// The versions of the keys in a listing.
+fn versions(items: Vec<(Key, Object)>) -> BTreeMap<Key, Vec<Version>> {
+    let held = items.into_iter().filter(|(_, object)| !object.entries.is_empty());
+    held.map(|(key, object)| (key, object.entries.into_iter().map(Version::of).collect()))
+        .collect_map()
 }
 
 /// The report on a partition, whose replicas were last known to be equal at `equal_ms`.

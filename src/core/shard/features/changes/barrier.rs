@@ -175,7 +175,6 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use super::super::cursor::Format;
     use super::*;
     use crate::api::changes::KeyFilter;
     use crate::causality::{Actor, NodeTag};
@@ -192,7 +191,7 @@ mod tests {
         let cursor = |seq: u64, scan: Option<Token>| {
             let positions = vec![Position { reported: upto(seq), scan, ..Position::default() }];
             let cursor = Cursor { positions, ..Cursor::default() };
-            cursor.encode(Format::SharedActors, ClusterId([0; 16]), &filter)
+            cursor.encode(ClusterId([0; 16]), &filter)
         };
         let mut barrier = FeedBarrier::default();
         for (held, last, needed, is_complete) in

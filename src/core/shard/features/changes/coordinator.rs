@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
 
-use super::cursor::{Cursor, Format, feed_tag};
+use super::cursor::{Cursor, feed_tag};
 use super::journal::Journal;
 use super::share;
 use super::summary::Summary;
 use super::watchers::RENEWAL_MS;
 use crate::api::changes::ChangeBatch;
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Changes, Fault, Reply};
+use crate::api::{Changes, Fault, Reply};
 use crate::causality::{Entry, NodeId, NodeTag};
-use crate::cluster::{ClusterId, LayoutExt};
+use crate::cluster::ClusterId;
 use crate::hash::{PartitionId, Token};
 use crate::limits::{CHANGES_BYTES_MAX, FEED_STALL_MS, REPLICA_TIMEOUT_MS};
 use crate::marks::sometimes;
@@ -110,10 +110,6 @@ impl ChangesOp {
         timeout_ms: u32,
     ) -> Result<(), Fault> {
         let layout = cx.view.require_layout()?;
-        if !layout.supports(Capability::ChangeFeed) {
-            let instead = "upgrade every node, then run `peerage cluster upgrade`".to_owned();
-            return Err(Fault::NotSupported { what: "the change feed".to_owned(), instead });
-        }
         let (cluster, used) = (layout.cluster, cx.view.partitions_of(request.filter.bucket));
         let bytes = request.cursor.take();
         let mut summary = bytes.as_deref().and_then(Summary::decode);
@@ -293,12 +289,7 @@ impl ChangesOp {
             caught_up_ms: if batch.is_caught_up { cx.now.unix_ms } else { 0 },
             stalled_ms: self.stalled_ms,
         };
-        let format = if cx.view.supports(Capability::CompactCursors) {
-            Format::SharedActors
-        } else {
-            Format::ListedActors
-        };
-        batch.cursor = cursor.encode(format, self.cluster, &self.request.filter);
+        batch.cursor = cursor.encode(self.cluster, &self.request.filter);
         // No durability dependency: every shard, this one too, answers only with what is durable.
         cx.finish(origin, Reply::Changes(Box::new(batch)))
     }

@@ -5,11 +5,9 @@
 //! digest has no secret, so decoding also bounds every number: a cursor that somebody has computed
 //! can misplace only that consumer's own feed.
 //!
-//! Most clocks have the same actors. From feature level 5 on, each such list is written only once
-//! too, so an entry of a clock costs no more than its number of events.
-//!
-//! Below that level, earlier releases must read the cursor. So the tag of the feed shares a number
-//! with the time at which it caught up, which those releases use only for pacing.
+//! Most clocks have the same actors. Each such list is written only once too, so an entry of a
+//! clock costs no more than its number of events. The tag of the feed shares a number with the time
+//! at which the consumer caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +34,7 @@ pub(super) struct Cursor {
     /// The partition of the first position.
     pub(super) first: u16,
     pub(super) positions: Vec<Position>,
-    /// The [`feed_tag`] of the request that this cursor answered; earlier releases leave it out.
+    /// The [`feed_tag`] of the request that this cursor answered, if the cursor has one.
     pub(super) feed: Option<u64>,
     /// When the cursor was issued, in milliseconds since the Unix epoch, if it had caught up then;
     /// else 0. Only the lowest bits are encoded.
@@ -47,11 +45,11 @@ pub(super) struct Cursor {
 
 /// How the clocks are encoded. It is the first byte of a cursor; 2 belongs to summaries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Format {
-    /// Each clock lists its actors.
-    #[default]
+enum Format {
+    /// Each clock lists its actors. It is only read: consumers may have stored such cursors.
     ListedActors = 1,
     /// Each clock has the number of a list of [`Column`]s.
+    #[default]
     SharedActors = 3,
 }
 
@@ -65,12 +63,12 @@ struct Column {
 }
 
 impl Cursor {
-    pub(super) fn encode(&self, format: Format, cluster: ClusterId, filter: &KeyFilter) -> Vec<u8> {
-        let mut writer = Writer { format, ..Writer::default() };
+    pub(super) fn encode(&self, cluster: ClusterId, filter: &KeyFilter) -> Vec<u8> {
+        let mut writer = Writer::default();
         let count = self.positions.len() as u64;
         let tag = self.feed.map_or(0, |feed| TAGGED | feed << TIME_BITS);
         let time = tag | self.caught_up_ms & TIME_MASK;
-        writer.put(&[format as u64, self.first.into(), count, time, self.stalled_ms]);
+        writer.put(&[Format::SharedActors as u64, self.first.into(), count, time, self.stalled_ms]);
         self.positions.iter().for_each(|position| writer.position(position));
         let digest = digest(cluster, filter, &writer.out);
         writer.out.extend(digest);
@@ -130,7 +128,6 @@ fn digest(cluster: ClusterId, filter: &KeyFilter, body: &[u8]) -> [u8; DIGEST_BY
 #[derive(Default)]
 struct Writer {
     out: Vec<u8>,
-    format: Format,
     lists: BTreeMap<Vec<Column>, u64>,
     actors: BTreeMap<Actor, u64>,
     bookmarks: BTreeMap<Bookmark, u64>,
@@ -155,20 +152,9 @@ impl Writer {
     }
 
     fn clock(&mut self, clock: &PartitionClock) {
-        match self.format {
-            Format::ListedActors => {
-                self.put(&[clock.actors() as u64]);
-                for (actor, base, above) in clock.parts() {
-                    self.actor(actor, |number| number << 1 | u64::from(!above.is_empty()));
-                    self.events(base, above);
-                }
-            }
-            Format::SharedActors => {
-                self.columns(clock);
-                for (actor, seq, above) in clock.parts() {
-                    self.events(Dot { actor, seq }.covered_events(), above);
-                }
-            }
+        self.columns(clock);
+        for (actor, seq, above) in clock.parts() {
+            self.events(Dot { actor, seq }.covered_events(), above);
         }
     }
 
@@ -185,16 +171,12 @@ impl Writer {
             self.put(&[clock.actors() as u64]);
             for Column { actor, is_retirement, has_gaps } in columns() {
                 let flags = u64::from(is_retirement) << 1 | u64::from(has_gaps);
-                self.actor(actor, |number| number << 2 | flags);
+                let (number, is_new) = number_of(&mut self.actors, actor);
+                self.put(&[number << 2 | flags]);
+                if is_new {
+                    self.put(&[actor.0]);
+                }
             }
-        }
-    }
-
-    fn actor(&mut self, actor: Actor, with_flags: impl Fn(u64) -> u64) {
-        let (number, is_new) = number_of(&mut self.actors, actor);
-        self.put(&[with_flags(number)]);
-        if is_new {
-            self.put(&[actor.0]);
         }
     }
 
@@ -344,36 +326,54 @@ mod tests {
         Cursor { first: 3, positions, feed: Some(4), caught_up_ms: 5, stalled_ms: 6 }
     }
 
-    #[test]
-    fn a_cursor_is_valid_only_unchanged_and_for_its_own_feed() {
-        check_validity(Format::ListedActors);
-        check_validity(Format::SharedActors);
+    /// A cursor with these numbers and a correct digest.
+    fn of_numbers(numbers: &[u64], filter: &KeyFilter) -> Vec<u8> {
+        let mut writer = Writer::default();
+        writer.put(numbers);
+        [&writer.out[..], &digest(CLUSTER, filter, &writer.out)].concat()
     }
 
-    fn check_validity(format: Format) {
+    /// A cursor in the format [`Format::ListedActors`], and its encoding.
+    fn with_listed_actors(filter: &KeyFilter) -> (Cursor, Vec<u8>) {
+        let mut reported = PartitionClock::new();
+        reported.add_part(Actor(5), 3, &[]);
+        reported.add_part(Actor(7), 2, &[(1, 4)]);
+        let bookmark = Bookmark { journal: 1, offset: 9, ..Bookmark::default() };
+        let positions = vec![Position { reported, bookmark, ..Position::default() }];
+        let cursor = Cursor { first: 3, positions, feed: None, caught_up_ms: 5, stalled_ms: 6 };
+        let header: &[u64] = &[1, 3, 1, 5, 6];
+        let numbers = [header, &[0, 0, 1, 9, 0], &[2], &[0, 5, 3], &[3, 7, 2, 1, 1, 4]].concat();
+        (cursor, of_numbers(&numbers, filter))
+    }
+
+    #[test]
+    fn a_cursor_is_valid_only_unchanged_and_for_its_own_feed() {
         let own = filter(1, "a");
-        let bytes = sample().encode(format, CLUSTER, &own);
-        assert_eq!(Cursor::decode(&bytes, CLUSTER, &own), Ok(sample()));
-        assert!(Cursor::decode(&bytes, ClusterId([8; 16]), &own).is_err());
+        check_validity(&own, (sample(), sample().encode(CLUSTER, &own)));
+        check_validity(&own, with_listed_actors(&own));
+    }
+
+    fn check_validity(own: &KeyFilter, (cursor, bytes): (Cursor, Vec<u8>)) {
+        assert_eq!(Cursor::decode(&bytes, CLUSTER, own), Ok(cursor));
+        assert!(Cursor::decode(&bytes, ClusterId([8; 16]), own).is_err());
         assert!(Cursor::decode(&bytes, CLUSTER, &filter(2, "a")).is_err());
         assert!(Cursor::decode(&bytes, CLUSTER, &filter(1, "ab")).is_err());
         for index in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[index] ^= 1;
-            assert!(Cursor::decode(&changed, CLUSTER, &own).is_err());
-            assert!(Cursor::decode(&bytes[..index], CLUSTER, &own).is_err());
+            assert!(Cursor::decode(&changed, CLUSTER, own).is_err());
+            assert!(Cursor::decode(&bytes[..index], CLUSTER, own).is_err());
         }
     }
 
     #[test]
     fn extreme_numbers_under_a_correct_digest_overflow_nothing() {
-        check_extreme_numbers(Format::ListedActors);
-        check_extreme_numbers(Format::SharedActors);
+        let own = filter(1, "");
+        check_extreme_numbers(&own, &sample().encode(CLUSTER, &own));
+        check_extreme_numbers(&own, &with_listed_actors(&own).1);
     }
 
-    fn check_extreme_numbers(format: Format) {
-        let own = filter(1, "");
-        let bytes = sample().encode(format, CLUSTER, &own);
+    fn check_extreme_numbers(own: &KeyFilter, bytes: &[u8]) {
         let mut rest = &bytes[..bytes.len() - DIGEST_BYTES];
         let mut numbers = Vec::new();
         while let Some((number, length)) = varint(rest) {
@@ -383,11 +383,9 @@ mod tests {
         let mut refused = 0;
         for index in 0..numbers.len() {
             for extreme in [0, EVENT_MAX / 64, EVENT_MAX, u64::MAX - 1, u64::MAX] {
-                let (mut writer, mut changed) = (Writer::default(), numbers.clone());
+                let mut changed = numbers.clone();
                 changed[index] = extreme;
-                writer.put(&changed);
-                let forged = [&writer.out[..], &digest(CLUSTER, &own, &writer.out)].concat();
-                let Ok(cursor) = Cursor::decode(&forged, CLUSTER, &own) else {
+                let Ok(cursor) = Cursor::decode(&of_numbers(&changed, own), CLUSTER, own) else {
                     refused += 1;
                     continue;
                 };
@@ -408,7 +406,7 @@ mod tests {
         }
         let positions = vec![Position { reported, ..Position::default() }; 1_024];
         let cursor = Cursor { positions, ..Cursor::default() };
-        let bytes = cursor.encode(Format::SharedActors, CLUSTER, &filter(1, ""));
+        let bytes = cursor.encode(CLUSTER, &filter(1, ""));
         assert_eq!(bytes.len() / 1_024, 11);
         assert_eq!(Cursor::decode_unverified(&bytes), Some(cursor));
     }

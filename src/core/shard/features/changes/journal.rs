@@ -18,7 +18,7 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::EXPIRY_CHECK_MS;
 use crate::marks::sometimes;
 use crate::ordering::CollectMap;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::changes::Position;
 use crate::shard::protocol::{CallId, PAGE_BUCKET};
 use crate::shard::replica::Record;
@@ -246,7 +246,7 @@ impl Entries {
             sometimes!("the journal of the change feed dropped an entry");
             self.bytes -= dropped.bytes();
             self.first += 1;
-            if planted(ExtraBug::FeedGap) {
+            if planted(Bug::FeedGap) {
                 continue;
             }
             let floor = self.floors.entry(dropped.partition).or_default();

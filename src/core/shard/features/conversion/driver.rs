@@ -15,7 +15,7 @@ use crate::api::{Consistency, Fault, Op, Page, PlacedBucket, Reply, Request, Var
 use crate::hash::{BucketId, DEFAULT_BUCKET, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, PAGE_READ_TIMEOUT_MS as TIMEOUT_MS};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::eval::relocation::WRITE_TIMEOUT_MS_MAX;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::features::admin::census::{self, Census, RETRY_MS};
@@ -311,7 +311,7 @@ impl ConversionOp {
             keys: self.progress.keys + batch.len() as u64,
             obstacle: None,
         };
-        if planted(ExtraBug::ConversionSkipsFailedBatch) {
+        if planted(Bug::ConversionSkipsFailedBatch) {
             self.progress.cursor = next.cursor;
         }
         let mut queued = batch.take_writes(layout.partitions, self.epoch, deletes);

@@ -4,11 +4,11 @@ use bytes::Bytes;
 
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
+use crate::api::transaction::RelocationAction;
 use crate::api::{Command, Download, Expiry, Read, Reply, Upload};
 use crate::hash::Key;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
-use crate::redis::eval::relocation::Relocation;
+use crate::planted::{Bug, planted};
 use crate::redis::merge;
 
 /// A write takes no further key once it has this many keys or bytes.
@@ -83,7 +83,8 @@ impl Batch {
                 keys.push(key);
                 values.push(value);
             }
-            let write = if deletes { Relocation::Delete } else { Relocation::Store(values) };
+            let write =
+                if deletes { RelocationAction::Delete } else { RelocationAction::Store(values) };
             tasks.push(Task {
                 command: Command::Transaction(write.into_transaction(keys, epoch)),
                 rest: None,
@@ -103,11 +104,11 @@ impl Batch {
 impl PagedCopy {
     /// What follows the reply to its last command.
     pub(super) fn after(mut self, reply: Reply, epoch: u64) -> Option<Task> {
-        let Reply::Read(read) = reply else { return Some(self.read()) };
+        let Reply::Part { read, next } = reply else { return Some(self.read()) };
         // If the key has expired, so will its unfinished upload.
         let part = read.siblings.first()?;
-        let mut is_last = read.context.is_empty();
-        if planted(ExtraBug::ConversionCopiesOnePart) {
+        let mut is_last = next.is_empty();
+        if planted(Bug::ConversionCopiesOnePart) {
             is_last = true;
         }
         sometimes!("a conversion copied a collection in parts", !is_last);
@@ -126,8 +127,8 @@ impl PagedCopy {
             finish: is_last.then_some(expiry),
             bytes_max: u64::MAX,
         };
-        (self.parts, self.download.cursor) = (self.parts + 1, read.context);
-        let write = Relocation::Upload(Box::new(upload)).into_transaction(keys, epoch);
+        (self.parts, self.download.cursor) = (self.parts + 1, next);
+        let write = RelocationAction::Upload(Box::new(upload)).into_transaction(keys, epoch);
         Some(Task { command: Command::Transaction(write), rest: (!is_last).then_some(self) })
     }
 

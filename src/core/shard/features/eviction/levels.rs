@@ -7,13 +7,13 @@
 
 use crate::api::{Consistency, Request};
 use crate::hash::{BucketId, Key, PartitionId};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::view::{Quorum, ShardView};
 
 /// Raises a write of an evicting bucket to `quorum`.
 #[inline(always)]
 pub(crate) fn raise_write(view: &ShardView, request: &mut Request) {
-    if planted(ExtraBug::EvictingWriteNotRaised) {
+    if planted(Bug::EvictingWriteNotRaised) {
         return;
     }
     if !view.has_evicting_buckets()

@@ -31,7 +31,7 @@ use crate::api::{Consistency, Op, Reply, Request, WriteContext};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Reader, log_requests};
 use crate::shard::consensus::Consensus;
 use crate::shard::protocol::{CallId, Message, Origin, Seq, Ticket};
@@ -315,7 +315,7 @@ fn delete(
     let op = Op::Delete { key, context: WriteContext::Known };
     let mut request = Request { level, left_ms, by_policy: false, ..Request::new(op) };
     let mut path = consensus.plan(cx, &request);
-    if planted(ExtraBug::EvictionAsksOneReplica) {
+    if planted(Bug::EvictionAsksOneReplica) {
         (request.level, path) = (Consistency::One, Path::Plain);
     }
     if path == Path::Log {

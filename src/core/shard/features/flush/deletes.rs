@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::api::flush::DeleteOld;
 use crate::api::{Command, Consistency, Op, Request, WriteContext};
-use crate::causality::{ActorExt, Cutoff, Entry, encode_context};
+use crate::causality::{Cutoff, Entry, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::shard::calls::Context;
 use crate::shard::features::eviction::levels;

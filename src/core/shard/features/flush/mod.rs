@@ -5,7 +5,7 @@
 //!
 //! When it finds its first key, the flush *begins*: it stores its markers (`unfinished.rs`), and
 //! asks the replicas for the [`Cutoff`] of each partition. It then spares every string that is set
-//! later. Nothing is spared below feature level 6, or in a partition that gave no cutoff.
+//! later. Nothing is spared in a partition that gave no cutoff.
 //!
 //! A delete that was refused is tried again. One whose outcome is unknown ends the flush, because a
 //! second one could delete what a client wrote after seeing the key gone.
@@ -20,8 +20,7 @@ use crate::api::access::scope::AccessScope;
 use crate::api::deadline::Deadline;
 use crate::api::flush::{Flush, FlushState};
 use crate::api::{
-    Capability, Command, Consistency, Fault, InternalReply, Op, Page, Reply, Request, Variation,
-    WriteContext,
+    Command, Consistency, Fault, InternalReply, Op, Page, Reply, Request, Variation, WriteContext,
 };
 use crate::causality::Cutoff;
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -270,7 +269,7 @@ impl FlushOp {
     ) -> Result<Option<Stage>, Fault> {
         let mut read = self.sample_read(cx);
         let level = (read.level, read.r);
-        if number < SURVEYS_MAX && cx.view.supports(Capability::FlushCutoffs) {
+        if number < SURVEYS_MAX {
             if read.level == Consistency::Available {
                 read.level = if self.is_degraded { Consistency::One } else { Consistency::Sloppy };
             }
@@ -392,5 +391,5 @@ impl FlushOp {
 
 /// Whether a request was not applied, and may succeed soon.
 fn is_transient(fault: &Fault) -> bool {
-    matches!(fault, Fault::Unavailable { .. } | Fault::TimedOut | Fault::Overloaded { .. })
+    fault.is_unavailable() || matches!(fault, Fault::TimedOut | Fault::Overloaded { .. })
 }

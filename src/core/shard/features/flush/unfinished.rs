@@ -1,8 +1,8 @@
 //! Remembers the flushes that have left a bucket half empty, for STATUS.
 //!
-//! From feature level 6 on, a node-local record exists for each bucket that a running flush has yet
-//! to finish. The next start reports those records and deletes them. It does not resume the flush,
-//! which would delete the collections and counters that were written in the meantime.
+//! A node-local record exists for each bucket that a running flush has yet to finish. The next
+//! start reports those records and deletes them. It does not resume the flush, which would delete
+//! the collections and counters that were written in the meantime.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -10,8 +10,8 @@ use std::mem;
 use rand::RngExt;
 
 use super::FlushOp;
+use crate::api::databases;
 use crate::api::flush::{FlushState, FlushStatus};
-use crate::api::{Capability, databases};
 use crate::causality::Object;
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
 use crate::shard::calls::Context;
@@ -60,7 +60,7 @@ impl UnfinishedFlushes {
 impl Marker {
     /// `None` if the shard has no partition to store it in.
     pub(super) fn store(cx: &mut Context<'_>, bucket: BucketId) -> Option<Self> {
-        let layout = cx.view.layout().filter(|_| cx.view.supports(Capability::FlushCutoffs))?;
+        let layout = cx.view.layout()?;
         let partition = cx.partitions.iter().find(|owned| owned.may(Duty::ServeReads))?.id();
         let name = [&bucket.0.to_be_bytes()[..], &cx.random.random::<u64>().to_be_bytes()].concat();
         let key = Key::at(partition.tokens(layout.partitions).0, REFUSED_BUCKET, name.into());

@@ -16,10 +16,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::redis::{BroadcastOp, Redis};
-use crate::api::Capability;
 use crate::api::databases;
 use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::cluster::{Layout, LayoutExt};
+use crate::cluster::Layout;
 use crate::hash::{BucketId, Token};
 use crate::limits::{BROADCAST_TIMEOUT_MS, KEY_EVENTS_QUEUED_MAX};
 use crate::marks::sometimes;
@@ -127,15 +126,14 @@ pub(crate) fn run(cx: &mut Context<'_>, notifier: &mut Notifier, redis: &mut Red
         let id = cx.operations.open();
         let origin = Origin::Peer { node, call: cx.operations.call(id, 0) };
         BroadcastOp::begin(cx, redis, origin, &broadcast, BROADCAST_TIMEOUT_MS)
-            .expect("there are notices only with a layout at feature level 3");
+            .expect("there are notices only with a layout");
     }
 }
 
 /// Takes the next durable events from the queue, as the notices of one broadcast.
 fn take_notices(cx: &mut Context<'_>, notifier: &mut Notifier) -> Vec<Notice> {
     let durable = cx.loopback.durable();
-    let layout =
-        cx.view.layout().filter(|layout| layout.supports(Capability::KeyspaceNotifications));
+    let layout = cx.view.layout();
     let (mut notices, mut bytes) = (Vec::new(), 0);
     while bytes < BROADCAST_BYTES
         && let Some((_, event)) = notifier.queue.pop_front_if(|(seq, _)| *seq <= durable)

@@ -13,11 +13,11 @@ use std::collections::BTreeSet;
 
 use crate::api::deadline::Deadline;
 use crate::api::transaction::{Arrival, Statement, Transaction, Wait};
-use crate::api::{Command, Fault, FaultReason, Op, Reply, Request};
+use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::limits::{BLOCKED_RENEWAL_MS, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
-use crate::redis::blocking::Part;
-use crate::redis::{Evaluated, Value, blocking};
+use crate::redis::blocking::Awaited;
+use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Operations, log_requests};
 use crate::shard::features::SpanningOp;
 use crate::shard::protocol::consensus::Registration;
@@ -25,7 +25,7 @@ use crate::shard::protocol::{Message, Origin, Ticket};
 use crate::shard::view::plan::{AttemptPath, plan_attempt};
 use crate::time::Mono;
 
-/// The request index of the attempts, which are made one at a time.
+/// The request index of the attempt.
 const ATTEMPT: usize = 0;
 /// The request index under which leaders wake the client.
 pub(super) const WAKE_UP: usize = 1;
@@ -40,16 +40,13 @@ pub(crate) struct BlockingOp {
     request: Request,
     /// The command to send in the next attempt.
     statement: Statement,
-    /// The parts that have not been tried, the next one last.
-    parts: Vec<Part>,
-    is_split: bool,
     timeout_ms: u64,
     began: (Mono, Arrival),
     /// Whether an earlier attempt has found nothing.
     has_waited: bool,
     is_woken: bool,
     deadline: Deadline,
-    /// Set once all parts have been tried: when the wait ends by itself.
+    /// Set once the attempt has ended: when the wait ends by itself.
     waits_until: Option<Mono>,
 }
 
@@ -79,7 +76,7 @@ impl BlockingOp {
         cx: &mut Context<'_>,
         origin: Origin,
         request: Request,
-        mut transaction: Transaction,
+        transaction: Transaction,
         wait: Wait,
     ) -> Result<(), Fault> {
         if request.request_id.is_some() {
@@ -88,9 +85,7 @@ impl BlockingOp {
                 String::from("use the form that does not block, or send it without an id");
             return Err(Fault::NotSupported { what, instead });
         }
-        let is_in_parts = plan_attempt(&transaction, cx.view) == AttemptPath::InParts;
-        let mut parts = blocking::parts(&transaction, is_in_parts)?;
-        parts.reverse();
+        let awaited = Awaited::of(&transaction)?;
         let id = cx.operations.open();
         let serial = cx.operations.call(id, WAKE_UP).0;
         let began = match wait.began {
@@ -102,16 +97,14 @@ impl BlockingOp {
             origin,
             deadline: Deadline::after(cx.now.mono, request.left_ms),
             request,
-            statement: transaction.statements.remove(0),
-            is_split: parts.len() > 1,
-            parts,
+            statement: transaction.statements[0].clone(),
             timeout_ms: wait.timeout_ms,
             began,
             has_waited: wait.began.is_some(),
             is_woken: false,
             waits_until: None,
         });
-        cx.start(id, operation, Self::try_next_part);
+        cx.start(id, operation, |operation, cx| operation.attempt(cx, transaction, awaited));
         Ok(())
     }
 
@@ -125,10 +118,9 @@ impl BlockingOp {
             sometimes!("a blocked client was served", self.has_waited);
             return cx.finish(self.origin, reply);
         };
-        if !self.is_split {
-            self.statement.clone_from(statement);
-        }
-        self.try_next_part(cx)
+        self.statement.clone_from(statement);
+        let pause_ms = if self.is_woken { 0 } else { BLOCKED_RENEWAL_MS.into() };
+        self.pause(cx, pause_ms)
     }
 
     /// A key may have changed, or the wait has lasted long enough.
@@ -146,12 +138,13 @@ impl BlockingOp {
         cx.finish(self.origin, Evaluated::of(value).into_reply())
     }
 
-    fn try_next_part(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+    fn attempt(
+        self: Box<Self>,
+        cx: &mut Context<'_>,
+        transaction: Transaction,
+        Awaited { tokens, is_reader, is_ordered }: Awaited,
+    ) -> Next<Self> {
         let now = cx.now.mono;
-        let Some(Part { transaction, tokens, is_reader, is_ordered }) = self.parts.pop() else {
-            let pause_ms = if self.is_woken { 0 } else { BLOCKED_RENEWAL_MS.into() };
-            return self.pause(cx, pause_ms);
-        };
         let origin = cx.origin_of(self.id, ATTEMPT);
         let left_ms = self.deadline.left_ms(now);
         let registration = Registration {
@@ -181,11 +174,11 @@ impl BlockingOp {
     /// client waits for a key that is in use, and its age keeps its place in that line.
     fn on_fault(self: Box<Self>, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
         let has_time = !self.timeout().has_passed(cx.now.mono);
-        if has_time && FaultReason::of(&fault) == Some(FaultReason::KeyInUse) {
+        if has_time && fault == Fault::KeyInUse {
             // A pause could reach the timeout, and report as empty a key that was never read.
             return self.pause(cx, 0);
         }
-        let is_passing = matches!(fault, Fault::Unavailable { .. } | Fault::Overloaded { .. });
+        let is_passing = fault.is_unavailable() || matches!(fault, Fault::Overloaded { .. });
         if self.has_waited && is_passing && has_time {
             return self.pause(cx, RETRY_MS);
         }

@@ -13,15 +13,13 @@ use super::Redis;
 use super::filter::Filter;
 use crate::api::deadline::Deadline;
 use crate::api::size::Size;
-use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{Capability, Command, Fault, Op, Request};
+use crate::api::transaction::{Answer, Broadcast, Notice, Scope};
+use crate::api::value::ELEMENT_BYTES;
+use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
-use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, PartitionId};
-use crate::legacy;
 use crate::limits::TOPIC_LIST_BYTES_MAX;
 use crate::marks::sometimes;
-use crate::redis::{Evaluated, Value, pubsub};
 use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation, Patience};
 use crate::shard::protocol::{Message, Origin, Seq, ShardId};
 use crate::shard::replica::Table;
@@ -42,11 +40,12 @@ enum Total {
     Sum(i64),
     /// A set of names, and the bytes that they take in a reply.
     Names(BTreeSet<Bytes>, usize),
-    /// The names have passed [`TOPIC_LIST_BYTES_MAX`]. This result is sent as a null.
+    /// The names have passed [`TOPIC_LIST_BYTES_MAX`].
     TooManyNames,
-    /// A subscription filter, and the number of shards that it still lacks. An incomplete filter is
-    /// sent as a null.
+    /// A subscription filter, and the number of shards that it still lacks.
     Filter(Filter, u16),
+    /// Snapshots and reports.
+    Cut(BTreeSet<u64>, BTreeSet<Bytes>),
 }
 
 impl Redis {
@@ -123,43 +122,52 @@ fn count_live(
 impl Total {
     fn of_names<'a>(names: impl Iterator<Item = &'a Bytes>) -> Self {
         let mut total = Self::Names(BTreeSet::new(), 0);
-        names.for_each(|name| total.add(Value::bulk(name)));
+        names.for_each(|name| total.add_name(name.clone()));
         total
     }
 
-    /// Adds the answer of another shard, or one name.
-    fn add(&mut self, answer: Value) {
-        let size = answer.bytes();
+    fn add_name(&mut self, name: Bytes) {
+        let Self::Names(names, bytes) = self else { return };
+        let size = ELEMENT_BYTES + name.len();
+        *bytes += if names.insert(name) { size } else { 0 };
+        if *bytes > TOPIC_LIST_BYTES_MAX {
+            *self = Self::TooManyNames;
+        }
+    }
+
+    /// Adds the answer of another shard.
+    fn add(&mut self, answer: Answer) {
         match (&mut *self, answer) {
-            (Self::Sum(sum), Value::Integer(more)) => *sum = sum.saturating_add(more),
-            (Self::Names(..), Value::Set(names)) => {
+            (Self::Sum(sum), Answer::Sum(more)) => *sum = sum.saturating_add(more),
+            (Self::Names(..), Answer::Names(names)) => {
                 for name in names {
-                    self.add(name);
+                    self.add_name(name);
                 }
             }
-            (Self::Names(names, bytes), Value::Bulk(name)) => {
-                *bytes += if names.insert(name) { size } else { 0 };
-                if *bytes > TOPIC_LIST_BYTES_MAX {
-                    *self = Self::TooManyNames;
-                }
-            }
-            (Self::Filter(filter, missing), Value::Bulk(bytes)) => {
+            (Self::Names(..), Answer::TooManyNames) => *self = Self::TooManyNames,
+            (Self::Filter(filter, missing), Answer::Filter(Some(bytes))) => {
                 if let Some(other) = Filter::decode(&bytes) {
                     filter.merge(&other);
                     *missing = missing.saturating_sub(1);
                 }
             }
-            (Self::Names(..), Value::Null) => *self = Self::TooManyNames,
+            (Self::Cut(all_snapshots, all_reports), Answer::Cut { snapshots, reports }) => {
+                all_snapshots.extend(snapshots);
+                all_reports.extend(reports);
+            }
             _ => {}
         }
     }
 
-    fn into_value(self) -> Value {
+    fn into_answer(self) -> Answer {
         match self {
-            Self::Sum(sum) => Value::Integer(sum),
-            Self::Names(names, _) => Value::Set(names.into_iter().map(Value::Bulk).collect()),
-            Self::Filter(filter, 0) => Value::Bulk(filter.encode()),
-            Self::TooManyNames | Self::Filter(..) => Value::Null,
+            Self::Sum(sum) => Answer::Sum(sum),
+            Self::Names(names, _) => Answer::Names(names.into_iter().collect()),
+            Self::TooManyNames => Answer::TooManyNames,
+            Self::Filter(filter, missing) => {
+                Answer::Filter((missing == 0).then(|| filter.encode()))
+            }
+            Self::Cut(snapshots, reports) => Answer::Cut { snapshots, reports },
         }
     }
 }
@@ -175,13 +183,12 @@ impl Operation for BroadcastOp {
         if matches!(event, Event::Timer) {
             return self.finish(cx);
         }
-        if let Event::Answer(by, Message::ForwardReply { mut reply, .. }) = event
+        if let Event::Answer(by, Message::ForwardReply { reply, .. }) = event
             && self.shards.record(by, CallState::Answered(()))
+            && let Reply::Answers(theirs) = *reply
         {
-            legacy::decode_result(&mut reply);
-            let theirs = Evaluated::in_reply(&reply).map(Evaluated::answers).unwrap_or_default();
             for (total, answer) in self.totals.iter_mut().zip(theirs) {
-                total.add(answer.clone());
+                total.add(answer);
             }
         }
         self.advance(cx)
@@ -213,16 +220,16 @@ impl BroadcastOp {
         Self::relay(cx, redis, origin, broadcast, left_ms, |_, _| sums.map(Total::Sum).into())
     }
 
-    /// Starts a broadcast to which this shard's one answer is the given set of `names`.
-    pub(crate) fn begin_with_names(
+    /// Starts a broadcast about a cut. This shard answers with its `snapshots` and its `report`.
+    pub(crate) fn begin_for_cut(
         cx: &mut Context<'_>,
         redis: &mut Redis,
         origin: Origin,
         broadcast: &Broadcast,
         left_ms: u32,
-        names: &[Bytes],
+        (snapshots, report): (Vec<u64>, Option<Bytes>),
     ) -> Result<(), Fault> {
-        let total = Total::of_names(names.iter());
+        let total = Total::Cut(snapshots.into_iter().collect(), report.into_iter().collect());
         Self::relay(cx, redis, origin, broadcast, left_ms, |_, _| vec![total])
     }
 
@@ -238,22 +245,7 @@ impl BroadcastOp {
         let view = cx.view.get().ok_or_else(|| cx.view.no_cluster())?;
         let mut targets = Vec::new();
         if *scope == Scope::Cluster {
-            let layout = cx.view.upgraded_layout(
-                Capability::Broadcasts,
-                "publishing a message or loading a script",
-            )?;
-            let lists =
-                |notice: &Notice| matches!(notice, Notice::ListChannels(_) | Notice::ListPatterns);
-            if !layout.supports(Capability::ChannelListing) && notices.iter().any(lists) {
-                return Err(Capability::ChannelListing.refusal("listing channels or patterns"));
-            }
-            let is_sharded = |notice: &Notice| {
-                let Notice::Publish { channel, .. } = notice else { return false };
-                pubsub::is_sharded(channel)
-            };
-            if !layout.supports(Capability::ShardedChannels) && notices.iter().any(is_sharded) {
-                return Err(Capability::ShardedChannels.refusal("SPUBLISH"));
-            }
+            cx.view.require_layout()?;
             let skipped = redis.count_publication(cx, broadcast);
             let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));
             let others = others.filter(|node| !skipped.contains(node));
@@ -288,7 +280,7 @@ impl BroadcastOp {
     }
 
     fn finish(self, cx: &mut Context<'_>) -> Next<Self> {
-        let totals = Value::Array(self.totals.into_iter().map(Total::into_value).collect());
-        cx.finish(self.origin, Evaluated::of(totals).into_reply())
+        let answers = self.totals.into_iter().map(Total::into_answer).collect();
+        cx.finish(self.origin, Reply::Answers(answers))
     }
 }

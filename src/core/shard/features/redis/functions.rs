@@ -16,16 +16,15 @@ use bytes::Bytes;
 use super::{BroadcastOp, Redis, TransactionOp};
 use crate::api::deadline::Deadline;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Statement, Transaction};
-use crate::api::{Capability, Command, Fault, Op, Outcome, Reply, Request, functions_bucket};
+use crate::api::{Command, Fault, Op, Outcome, Reply, Request, functions_bucket};
 use crate::bounds::Bound;
 use crate::marks::sometimes;
-use crate::redis::eval::{self, Environment, Keyspace, Stop};
-use crate::redis::functions::{self, FETCH, KEY, Libraries};
+use crate::redis::functions::{FETCH, KEY, Libraries};
 use crate::redis::script::function::is_call;
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
-use crate::shard::protocol::{Message, Origin, Seq};
+use crate::shard::protocol::{Message, Origin};
 use crate::time::Mono;
 
 /// What the answers of all shards of one node add up to. A missing shard leaves less.
@@ -88,9 +87,7 @@ pub(super) fn begin(
         return manage(cx, origin, request, transaction);
     }
     let (now, copy) = (cx.now.mono, &mut redis.functions);
-    if !cx.view.supports(Capability::Functions)
-        || now < copy.renew_at && copy.attach(&mut transaction)
-    {
+    if now < copy.renew_at && copy.attach(&mut transaction) {
         return TransactionOp::begin(cx, redis, origin, request, transaction);
     }
     if now >= copy.renew_at {
@@ -110,12 +107,7 @@ fn manage(
     mut transaction: Transaction,
 ) -> Result<(), Fault> {
     (transaction.keys, transaction.has_script) = (vec![transaction.bucket.key(KEY)], false);
-    if !cx.view.supports(Capability::Functions) {
-        cx.view.require_layout()?;
-        let value = run_without_libraries(&transaction)?;
-        cx.answer(origin, Seq(0), Evaluated::of(value).into_reply());
-        return Ok(());
-    }
+    cx.view.require_layout()?;
     let only_reads = transaction.impact == Impact::Reads;
     request.op = Op::Conditional(Box::new(Command::Transaction(transaction)));
     if only_reads {
@@ -126,19 +118,6 @@ fn manage(
     log_requests::submit_keyed(cx, cx.origin_of(id, 0), request)?;
     cx.wait(id, Some(Box::new(ChangeOp { id, origin, decided: None })));
     Ok(())
-}
-
-/// Runs a FUNCTION command in a cluster that cannot store libraries yet.
-fn run_without_libraries(transaction: &Transaction) -> Result<Value, Fault> {
-    if functions::adds(Arguments::of(&transaction.statements[0], transaction.bucket)) {
-        return Err(Capability::Functions.refusal("a library of functions"));
-    }
-    let keys = transaction.keys.iter().map(|key| (key, None));
-    let mut keyspace = Keyspace::new(Environment::new(transaction, 0, 0, u32::MAX), keys);
-    eval::run(&mut keyspace, transaction).map_err(|stop| {
-        let Stop::Aborted(fault) = stop else { unreachable!("its only key is loaded") };
-        fault
-    })
 }
 
 impl Functions {
@@ -274,9 +253,7 @@ pub(super) fn own_reply(cx: &Context<'_>, event: Event) -> Option<Reply> {
 }
 
 fn is_from_all_shards(cx: &Context<'_>, reply: &Reply) -> bool {
-    let (Some(view), Some(result)) = (cx.view.get(), Evaluated::in_reply(reply)) else {
-        return false;
-    };
+    let Some(view) = cx.view.get() else { return false };
     let others = view.members.keys().filter(|&&node| node != view.me).count() as u64;
-    result.sums() == [((1 + others) * NODE_SHARE).cast_signed()]
+    reply.sums() == [((1 + others) * NODE_SHARE).cast_signed()]
 }

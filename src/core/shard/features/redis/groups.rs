@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use super::Redis;
 use crate::api::size::Size;
-use crate::api::{Capability, Consistency, Request};
+use crate::api::{Consistency, Request};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{GROUP_KEYS_MAX, GROUP_MEMBERS_MAX, RUN_BYTES_MAX};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::features::spanning::{Group, Member};
 use crate::shard::protocol::{Message, Origin, Seq};
@@ -75,7 +75,7 @@ impl Redis {
         guesses: Vec<Key>,
     ) {
         let member = Member::new(cx.now.mono, origin, request, guesses);
-        if may_share(cx, &member) {
+        if may_share(&member) {
             join(cx, &mut self.groups, member);
         } else {
             member.begin_alone(cx);
@@ -84,16 +84,13 @@ impl Redis {
 }
 
 /// Readers need no commit, and a session needs the events of its own keys.
-fn may_share(cx: &Context<'_>, member: &Member) -> bool {
-    if planted(ExtraBug::CommitsNotShared) {
+fn may_share(member: &Member) -> bool {
+    if planted(Bug::CommitsNotShared) {
         return false;
     }
     member.command.is_write()
         && member.request.session.is_none()
-        && (member.id().is_none() || cx.view.supports(Capability::GroupResults))
-        && member
-            .transaction()
-            .is_none_or(|own| own.relocation().is_none() && own.listing.is_none())
+        && member.transaction().is_none_or(|own| own.relocation.is_none() && own.listing.is_none())
         && fits(Size::default(), member).is_some()
 }
 

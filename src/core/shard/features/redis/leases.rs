@@ -1,4 +1,4 @@
-//! Sends published messages only to the nodes that may have subscribers. From feature level 5 on.
+//! Sends published messages only to the nodes that may have subscribers.
 //!
 //! A shard that publishes often asks each other node for the filter of its subscriptions, and may
 //! rely on the answer for the time of a *lease*. Without a lease it sends every message. So a dead
@@ -17,15 +17,13 @@ use std::mem;
 
 use super::Redis;
 use super::filter::{self, Filter};
-use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{Capability, Command, Op, Request};
+use crate::api::transaction::{Answer, Broadcast, Notice, Scope};
+use crate::api::{Command, Op, Request};
 use crate::bounds::Bound;
 use crate::causality::NodeId;
-use crate::legacy;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::pubsub::Topic;
-use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::{Message, Seq, ShardId};
 use crate::time::Mono;
@@ -90,9 +88,7 @@ impl Leases {
         let now = cx.now.mono;
         let is_busy =
             now < mem::replace(&mut self.busy_until, now.plus_ms(Bound::SubscriptionLeaseMs.get()));
-        let Some(view) =
-            cx.view.get().filter(|_| is_busy && cx.view.supports(Capability::SubscriptionLeases))
-        else {
+        let Some(view) = cx.view.get().filter(|_| is_busy) else {
             return;
         };
         for &node in view.members.keys().filter(|&&node| node != view.me && view.reaches(node)) {
@@ -156,7 +152,9 @@ impl Operation for RenewalOp {
             Event::Answer(..) | Event::ViewChange | Event::RingChange => return Some(self),
         };
         let lease = redis.leases.by_node.get_mut(&self.node)?;
-        if let (Some(announced), Some(Value::Bulk(bytes))) = (lease.announced.take(), answer) {
+        if let (Some(announced), Some(Answer::Filter(Some(bytes)))) =
+            (lease.announced.take(), answer)
+        {
             (lease.filter, lease.until) = (Filter::decode(&bytes)?, self.until);
             lease.filter.merge(&announced);
         }
@@ -218,7 +216,7 @@ impl Grants {
         });
         let not_before = if is_alone { now } else { self.note_running(now) };
         self.holders.retain(|_, until| now < *until);
-        if planted(ExtraBug::SubscriptionNotAnnounced) {
+        if planted(Bug::SubscriptionNotAnnounced) {
             return;
         }
         if self.holders.is_empty() && not_before <= now {
@@ -283,8 +281,7 @@ fn send(
 }
 
 /// The answer to a notice from `send`, unless it was refused.
-fn answer_in(message: Message) -> Option<Value> {
-    let Message::ForwardReply { mut reply, .. } = message else { return None };
-    legacy::decode_result(&mut reply);
-    Evaluated::in_reply(&reply)?.answers().first().cloned()
+fn answer_in(message: Message) -> Option<Answer> {
+    let Message::ForwardReply { reply, .. } = message else { return None };
+    reply.answers().first().cloned()
 }

@@ -8,7 +8,6 @@ use super::{BroadcastOp, Redis, TransactionOp};
 use crate::api::deadline::Deadline;
 use crate::api::transaction::{Broadcast, Notice, Scope, Transaction};
 use crate::api::{Fault, Request};
-use crate::redis::Evaluated;
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::Origin;
 use crate::time::Mono;
@@ -52,7 +51,7 @@ impl Operation for ReceiversOp {
         if request.left_ms == 0 {
             return cx.abort(origin, Fault::TimedOut);
         }
-        let sums = Evaluated::in_reply(&reply).map(Evaluated::sums).unwrap_or_default();
+        let sums = reply.sums();
         let receivers = transaction.receivers.get_or_insert_default();
         receivers.counts.extend(channels.into_iter().zip(sums));
         receivers.rounds += 1;

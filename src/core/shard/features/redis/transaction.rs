@@ -13,16 +13,14 @@ use super::listing::{self, Scanner};
 use super::receivers::ReceiversOp;
 use crate::api::coverage::Gap;
 use crate::api::deadline::Deadline;
-use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
+use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction};
 use crate::api::{
-    BatchKind, Capability, Command, Expiry, Fault, FaultReason, InternalReply, Item, Op, Read,
-    Reply, Request,
+    BatchKind, Command, Expiry, Fault, InternalReply, Item, Op, Read, Reply, Request, Rerun,
 };
-use crate::cluster::LayoutExt;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored};
-use crate::redis::transaction::{add_missing_keys, check_feature_level};
+use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script, trace};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::features::spanning::batches::EarlierBatchOp;
@@ -167,18 +165,15 @@ impl TransactionOp {
         mut request: Request,
         mut transaction: Transaction,
     ) -> Result<(), Fault> {
-        let layout =
-            cx.view.upgraded_layout(Capability::Consensus, "a transaction, script, hash or set")?;
-        check_feature_level(&transaction, layout.feature_level)?;
+        let layout = cx.view.require_layout()?;
         if let Some(max) =
             layout.buckets.policy(transaction.bucket.id()).and_then(|policy| policy.value_bytes_max)
         {
             transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
         }
-        let path = plan_transaction(&transaction, &request, layout, cx.now.unix_ms)?;
-        transaction.is_traced = transaction.is_traced
-            && layout.supports(Capability::ScriptTraces)
-            && !matches!(path, TransactionPath::Blocking(_) | TransactionPath::Convergent);
+        let path = plan_transaction(&transaction, &request, layout, cx.now.unix_ms);
+        transaction.is_traced &=
+            !matches!(path, TransactionPath::Blocking(_) | TransactionPath::Convergent);
         if let TransactionPath::Blocking(wait) = path {
             return BlockingOp::begin(cx, origin, request, transaction, wait);
         }
@@ -187,11 +182,6 @@ impl TransactionOp {
             let operation = Self::new(cx, origin, request, stage);
             cx.start(operation.id, operation, |operation, cx| operation.merge(cx, redis));
             return Ok(());
-        }
-        if !layout.supports(Capability::WatchedAbsence) {
-            // An older leader knows only that an absent key has no versions.
-            let watched = transaction.watched.iter_mut().map(|(_, versions)| versions);
-            watched.filter(|versions| absent_at(versions).is_some()).for_each(Vec::clear);
         }
         let Some(notices) = redis.resolve_scripts(&mut transaction) else {
             let result = Evaluated::of(Value::Error(script::NO_SCRIPT.to_owned()));
@@ -349,8 +339,7 @@ impl TransactionOp {
                 Reply::Internal(InternalReply::EarlierBatch { is_applied }),
             ) => self.on_recalled(cx, redis, is_applied),
             (Stage::Publishing(result), BROADCAST, reply) => {
-                let receivers =
-                    Evaluated::in_reply(&reply).map(Evaluated::sums).unwrap_or_default();
+                let receivers = reply.sums();
                 let mut result = std::mem::replace(result, Evaluated::of(Value::Null));
                 result.count_receivers(&receivers);
                 cx.finish(self.origin, result.into_reply())
@@ -364,21 +353,19 @@ impl TransactionOp {
     fn fail(mut self, cx: &mut Context<'_>, redis: &mut Redis, fault: Fault) -> Next<Self> {
         if matches!(self.stage, Stage::Spanning) {
             self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
-        } else if FaultReason::of(&fault) == Some(FaultReason::KeyInUse)
+        } else if fault == Fault::KeyInUse
             && let Some(script) = self.script.take_if(|script| may_wait_across_partitions(script))
         {
             self.span(cx, redis, script, Vec::new());
             return Some(Box::new(self));
         }
-        match (FaultReason::of(&fault), self.script.take()) {
+        match (Rerun::of(&fault).cloned(), self.script.take()) {
             // The commands of a run are refused, and then run alone.
-            (Some(FaultReason::CannotList), Some(mut script))
-                if cx.view.supports(Capability::SpanningTransactions) && !script.is_run() =>
-            {
+            (Some(Rerun::CannotList), Some(mut script)) if !script.is_run() => {
                 listing::attach_empty(cx, &mut script);
                 return Box::new(self).rerun(cx, redis, script);
             }
-            (Some(FaultReason::Unlisted(gap)), Some(script)) => {
+            (Some(Rerun::Unlisted(gap)), Some(script)) => {
                 return Box::new(self).list(cx, script, gap);
             }
             (_, script) => self.script = script,
@@ -508,13 +495,7 @@ impl TransactionOp {
         redis: &mut Redis,
         Preparation { transaction, reads, .. }: Preparation,
     ) -> Result<Option<Evaluated>, Fault> {
-        let layout = cx.view.layout().expect("the transaction began with a layout");
-        let environment = Environment::new(
-            &transaction,
-            cx.now.unix_ms,
-            cx.random.random(),
-            layout.feature_level,
-        );
+        let environment = Environment::new(&transaction, cx.now.unix_ms, cx.random.random());
         let time_us = cx.clocks.script_time_us(cx.now, transaction.statements.len());
         let environment = Environment { time_us, ..environment };
         let stored = |key| reads.get(key).and_then(|read| Stored::of(&read.siblings, read.merge));

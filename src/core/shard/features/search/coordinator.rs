@@ -18,19 +18,18 @@ use super::hits::{Checker, Order};
 use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
 use crate::api::deadline::Deadline;
-use crate::api::search::fields::Refinement;
 use crate::api::search::{
     Goal, Hits, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject,
 };
-use crate::api::{Capability, Command, Fault, Op, Reply, Request};
+use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::{Entry, NodeId, SessionPart};
-use crate::cluster::{Layout, LayoutExt};
+use crate::cluster::Layout;
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
 use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::search::analyzer::{truncated, words};
-use crate::search::fields::{Record, Schema};
+use crate::search::fields::Record;
 use crate::search::plan::{Plan, field_names};
 use crate::search::protocol::{
     Candidate, Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
@@ -137,9 +136,7 @@ impl SearchOp {
         }
         let layout = cx.view.require_layout()?;
         let (settings, partitions) = (settings_for(layout, &search)?, layout.partitions);
-        let has_fields = layout.supports(Capability::SearchFields);
         let mut plan = Plan::default();
-        plan.selection.schema = has_fields.then(Schema::new);
         plan.selection.choice = layout.field_choice(search.bucket);
         let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
         let timing = Timing {
@@ -163,11 +160,7 @@ impl SearchOp {
             origin: Origin::Client(ticket),
             read: Request { op: Op::Count { bucket: search.bucket }, context: false, ..request },
             checker: Checker::new(search.limit, excluded),
-            names: if has_fields {
-                field_names(&search, &plan.selection.choice)
-            } else {
-                BTreeSet::new()
-            },
+            names: field_names(&search, &plan.selection.choice),
             needs_clocks: search.fresh,
             search: *search,
             settings,
@@ -183,7 +176,7 @@ impl SearchOp {
             is_deeper: false,
         });
         if operation.names.is_empty() {
-            operation.start(cx, has_fields.then(Details::default))?;
+            operation.start(cx, Details::default())?;
         } else {
             operation.begin_rounds(cx.view)?;
         }
@@ -207,11 +200,6 @@ impl SearchOp {
             (SearchPhase::Scatter(_, sum), IndexAnswer::Read { refused, findings }) => {
                 if self.cover.on_answer(by, &refused) {
                     sum.add(*findings);
-                }
-            }
-            (SearchPhase::Scatter(_, sum), IndexAnswer::ReadInDetail { refused, findings }) => {
-                if self.cover.on_answer(by, &refused) {
-                    sum.add(Findings { details: findings.1, ..findings.0 });
                 }
             }
             (SearchPhase::Local, IndexAnswer::Embedded(embedding)) if is_awaited => {
@@ -325,8 +313,8 @@ impl SearchOp {
         }
     }
 
-    /// Makes the plan, and takes its first step. `found` is `None` below feature level 3.
-    fn start(&mut self, cx: &mut Context<'_>, found: Option<Details>) -> Result<(), Fault> {
+    /// Makes the plan, and takes its first step.
+    fn start(&mut self, cx: &mut Context<'_>, found: Details) -> Result<(), Fault> {
         let settings = (self.settings.language, self.plan.selection.choice.clone());
         let plan = Plan::new(&self.search, settings, found);
         self.plan = plan.map_err(|text| Fault::BadRequest { text })?;
@@ -467,7 +455,8 @@ impl SearchOp {
                 fresh: is_fresh && assignment.is_new,
                 wanted: assignment.wanted,
             };
-            self.ask(cx, assignment.request_index, assignment.node, read.into());
+            let request = IndexRequest::Read(Box::new(read));
+            self.ask(cx, assignment.request_index, assignment.node, request);
         }
         Ok(())
     }
@@ -483,7 +472,7 @@ impl SearchOp {
             Task::Fields(_) => {
                 sometimes!("a search looked up its fields");
                 self.names.clear();
-                return self.start(cx, Some(findings.details));
+                return self.start(cx, findings.details);
             }
             Task::Count(_) => {
                 self.statistics = findings.statistics;
@@ -602,14 +591,6 @@ impl SearchOp {
 
 /// The settings of the bucket, or a refusal that names the command that makes the search possible.
 fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault> {
-    if !search.prefixes.is_empty() && !layout.supports(Capability::SearchFields) {
-        return Err(Capability::SearchFields.refusal("a search of a user with key prefixes"));
-    }
-    if search.refinement != Refinement::default() && !layout.supports(Capability::SearchFields) {
-        return Err(
-            Capability::SearchFields.refusal("a search with a filter, sort, cursor or counts")
-        );
-    }
     let settings = layout.extension.indexes.of(search.bucket);
     let needed = match search.goal {
         Goal::Embedding(_) | Goal::Rebuild | Goal::Define(_) => return Ok(settings),
@@ -623,15 +604,8 @@ fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault
     let mut names = layout.buckets.by_name().into_keys().chain(databases);
     let name = names.find(|name| BucketId::named(name) == search.bucket);
     let (name, kind) = (name.as_deref().unwrap_or(DEFAULT_BUCKET), needed.name());
-    let upgrade = if layout.supports(Capability::Search) {
-        ""
-    } else {
-        "`peerage cluster upgrade` and then "
-    };
     Err(Fault::NotSupported {
         what: format!("{kind} search in the bucket {name}"),
-        instead: format!(
-            "it has no {kind} index; run {upgrade}`peerage bucket set {name} --search {kind}`"
-        ),
+        instead: format!("it has no {kind} index; run `peerage bucket set {name} --search {kind}`"),
     })
 }

@@ -11,7 +11,7 @@ use crate::api::chunk_owner;
 use crate::api::search::IndexSettings;
 use crate::api::search::fields::FieldChoice;
 use crate::causality::PartitionClock;
-use crate::cluster::{Layout, LayoutRingExt};
+use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId};
 use crate::ordering::CollectMap;
 use crate::search::protocol::PageRequest;

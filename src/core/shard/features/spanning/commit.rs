@@ -3,11 +3,6 @@
 //! An attempt that writes nothing checks that its keys are unchanged, which needs no disk. Any
 //! other attempt is prepared in all partitions at once, decided at its home, and then resolved. The
 //! client usually gets its reply before that last round, because reads of a locked key wait.
-//!
-//! A replica that started below feature level 6 makes up for lost locks only for
-//! [`Bound::LostLocks`]. So an attempt that was slow to prepare checks its keys once more when all
-//! are locked. That finds any plain write that was acknowledged before, and the client of a later
-//! one cannot read an old value.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +13,14 @@ use super::fetches::Fetches;
 use super::rounds::Rounds;
 use super::subject::Subject;
 use crate::api::{Fault, Reply};
-use crate::bounds::Bound;
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
-use crate::shard::protocol::encode;
-use crate::shard::protocol::steps::{Action, Home, Part, Permit, Resolution, Step};
+use crate::shard::protocol::steps::{Action, Home, Part, Resolution, Step};
 use crate::shard::view::Demand;
-use crate::time::Mono;
 
 /// A transaction with more than this many milliseconds of work replies only once it is applied.
 /// Otherwise its client's next read could time out.
@@ -56,8 +48,7 @@ pub(super) struct Commit {
 enum CommitPhase {
     Validating,
     Locking,
-    Preparing { since: Mono },
-    Rechecking,
+    Preparing,
     Deciding,
     Resolving,
 }
@@ -97,8 +88,7 @@ impl Commit {
         if subject.has_given_id() || !plan.shares.contains_key(&home.partition) {
             plan.lock(fetches, &subject.first);
         }
-        let phase = CommitPhase::Preparing { since: cx.now.mono };
-        let (mut commit, shares) = Self::new(cx, rounds, plan, home, phase);
+        let (mut commit, shares) = Self::new(cx, rounds, plan, home, CommitPhase::Preparing);
         commit.prepare(cx, (subject, rounds), shares);
         commit
     }
@@ -170,9 +160,7 @@ impl Commit {
             let action =
                 Action::Prepare { permit: rounds.permit(partition), home: self.home, part };
             let step = subject.step(rounds.attempt, keys, action);
-            if planted(ExtraBug::CommitBeforePrepare)
-                && partition != self.home.partition
-                && !is_locking
+            if planted(Bug::CommitBeforePrepare) && partition != self.home.partition && !is_locking
             {
                 rounds.send_unawaited(cx, partition, step);
             } else {
@@ -203,48 +191,14 @@ impl Commit {
                 CommitProgress::Finished(self.take_reply())
             }
             CommitPhase::Locking => CommitProgress::Locked,
-            CommitPhase::Preparing { .. } | CommitPhase::Rechecking
-                if shared.1.left_ms(cx.now.mono) == 0 =>
-            {
-                CommitProgress::TooSlow
-            }
-            // The other half is left for a decision that carries the home's part.
-            CommitPhase::Preparing { since }
-                if cx.now.mono.ms_since(since) > Bound::LostLocks.get() / 2 =>
-            {
-                self.recheck(cx, shared)
-            }
-            CommitPhase::Preparing { .. } | CommitPhase::Rechecking => self.decide(cx, shared),
+            CommitPhase::Preparing if shared.1.left_ms(cx.now.mono) == 0 => CommitProgress::TooSlow,
+            CommitPhase::Preparing => self.decide(cx, shared),
             CommitPhase::Deciding => self.resolve(cx, shared),
             CommitPhase::Resolving => {
                 shared.1.tell(cx, self.home.partition, Action::Forget);
                 CommitProgress::Finished(self.take_reply())
             }
         }
-    }
-
-    /// Locks the home's key if that is still free, and otherwise has all versions compared again.
-    fn recheck(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> CommitProgress {
-        let (home, keys) = (self.home, &self.keys[&self.home.partition]);
-        if let Some(part) = self.home_part.take_if(|_| has_plain_writes(cx, keys)) {
-            let action = Action::Prepare { permit: rounds.permit(home.partition), home, part };
-            rounds.ask(cx, home.partition, subject.step(rounds.attempt, keys.clone(), action));
-            return CommitProgress::Waiting;
-        }
-        for (&partition, keys) in &self.keys {
-            if has_plain_writes(cx, keys) {
-                // A repeated prepare only compares. Without a permit it cannot store an intent.
-                let action =
-                    Action::Prepare { permit: Permit::default(), home, part: Part::default() };
-                rounds.ask(
-                    cx,
-                    partition,
-                    Step { keys: keys.clone(), ..Step::new(rounds.attempt, action) },
-                );
-            }
-        }
-        self.phase = CommitPhase::Rechecking;
-        CommitProgress::Waiting
     }
 
     fn decide(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> CommitProgress {
@@ -255,7 +209,7 @@ impl Commit {
             permit: rounds.permit(home),
             part: self.home_part.take(),
             others: self.keys.keys().copied().collect(),
-            result: self.reply.as_ref().map(encode).unwrap_or_default(),
+            result: self.reply.as_ref().map(Reply::to_stored).unwrap_or_default(),
         };
         rounds.ask(cx, home, subject.step(rounds.attempt, keys, action));
         self.phase = CommitPhase::Deciding;
@@ -296,8 +250,7 @@ impl Commit {
             CommitPhase::Resolving => "it is committed, but a partition has not applied it in time",
             CommitPhase::Validating
             | CommitPhase::Locking
-            | CommitPhase::Preparing { .. }
-            | CommitPhase::Rechecking
+            | CommitPhase::Preparing
             | CommitPhase::Deciding => {
                 return None;
             }

@@ -14,10 +14,9 @@ use super::evaluation::{Plan, evaluate};
 use super::fetches::Fetches;
 use super::rounds::Rounds;
 use super::subject::{Subject, take_command};
-use crate::api::{Capability, Command, Fault, FaultReason, Outcome, Reply, Request};
-use crate::causality::{Actor, ActorExt};
+use crate::api::{Command, Fault, Outcome, Reply, Request, Rerun};
+use crate::causality::Actor;
 use crate::hash::{Key, PartitionId};
-use crate::legacy;
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::consensus::Registration;
@@ -237,7 +236,7 @@ impl SpanningOp {
         let keys = keys.chain([&self.subject.first]).cloned();
         let mut fetches = Fetches::new(self.subject.partitions, keys);
         let mut unread = BTreeSet::new();
-        unread.extend(self.subject.take_unread(cx));
+        unread.extend(self.subject.take_unread());
         // The home must give out a permit, and contended keys need a place in line.
         for key in self.guesses.iter().chain([&self.subject.first]) {
             unread.remove(key);
@@ -291,7 +290,7 @@ impl SpanningOp {
                     return self.read(cx, reading);
                 };
                 if let Reply::Fault(fault) = &ran.reply
-                    && FaultReason::asks_for_rerun(fault)
+                    && Rerun::is_for_coordinator(fault)
                 {
                     return self.end(cx, ran.reply);
                 }
@@ -365,7 +364,7 @@ impl SpanningOp {
             Setback::WatchFailed => self.end(cx, watch_failure()),
             Setback::Failed(fault) => self.fail(cx, fault),
             Setback::FirstResult(mut reply) => {
-                legacy::decode_reply(&self.subject.command, &mut reply);
+                reply.restore_result(&self.subject.command);
                 if self.rounds.request.session.is_none() || matches!(*reply, Reply::Fault(_)) {
                     return self.end(cx, *reply);
                 }
@@ -382,9 +381,8 @@ impl SpanningOp {
         self.rounds.next_attempt();
         let pause_ms = self.conflicts.min(PAUSE_MS_MAX).min(self.rounds.left_ms(cx.now.mono));
         self.conflicts += 1;
-        let locks_early = self.has_met_plain_write && cx.view.supports(Capability::LockedReads);
         if matches!(self.goal, Goal::Run)
-            && (locks_early || self.conflicts >= OPTIMISTIC_CONFLICTS_MAX)
+            && (self.has_met_plain_write || self.conflicts >= OPTIMISTIC_CONFLICTS_MAX)
             && !cx.view.is_linearizable(self.subject.first.bucket)
         {
             self.goal = Goal::Lock;
@@ -426,7 +424,7 @@ impl SpanningOp {
         }
         if let Reply::Fault(fault) = &reply
             && fault.outcome() == Outcome::Refused
-            && !FaultReason::asks_for_rerun(fault)
+            && !Rerun::is_for_coordinator(fault)
         {
             cx.spanning.aborts += 1;
         }

@@ -11,7 +11,7 @@ use super::scouting::{Reach, guess_keys};
 use super::subject::Subject;
 use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
 use crate::api::transaction::absent_at;
-use crate::api::{Capability, Command, Fault, FaultReason, Page, Reply, Transaction};
+use crate::api::{Command, Fault, Page, Reply, Rerun, Transaction};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{
     ANSWER_BYTES_MAX, BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES, TRANSACTION_BYTES_MAX,
@@ -141,7 +141,6 @@ pub(super) fn evaluate(
         unix_ms,
         time_us,
         seed,
-        feature_level: cx.view.layout().map_or(u32::MAX, |layout| layout.feature_level),
         value_bytes_max: transaction.map_or(u64::MAX, |transaction| transaction.value_bytes_max),
         page_bytes: Some(page_bytes),
         spent_steps: 0,
@@ -164,7 +163,7 @@ pub(super) fn evaluate(
             if fetches.misses.len() >= SHARED_MISSES_MAX
                 && transaction.is_some_and(Transaction::is_run) =>
         {
-            Err(FaultReason::RunTooLong.into_fault())
+            Err(Rerun::RunTooLong.into_fault())
         }
         Err(Stop::Missing(mut keys)) => {
             if let Some(script) = transaction.filter(|_| 2 * keys.len() < reach.keys) {
@@ -224,7 +223,7 @@ impl Run<'_, '_> {
         let fetches = self.fetches;
         let source = &mut |id| fetches.page(id, &mut self.cold);
         let view = self.cx.view;
-        let buckets = |id| view.upgraded_layout(Capability::Consensus, "MOVE")?.destination(id);
+        let buckets = |id| view.require_layout()?.destination(id);
         let may_rerun = self.group.is_some()
             || matches!(command, Command::Transaction(own) if has_only_scripts(own));
         let mut keyspace = Keyspace::new(environment, fetches.values())

@@ -30,7 +30,7 @@ use crate::redis::transaction::Builder;
 use crate::redis::{Evaluated, Value, receivers};
 use crate::shard::calls::Context;
 use crate::shard::protocol::steps::{Action, MemberResult, RequestName, Step, Version, Wanted};
-use crate::shard::protocol::{Origin, Seq, encode};
+use crate::shard::protocol::{Origin, Seq};
 
 #[derive(Debug)]
 pub(crate) struct Group {
@@ -301,9 +301,9 @@ impl Pass {
         partitions.extend(used.iter().map(|(key, _)| fetches.partition(key)));
         for partition in partitions {
             let result = if partition == name.token.partition(fetches.partitions) {
-                (name, encode(reply))
+                (name, reply.to_stored())
             } else {
-                (name, encode(&Reply::Internal(InternalReply::Ack)))
+                (name, Reply::Internal(InternalReply::Ack).to_stored())
             };
             self.conditions_in(partition).results.push(result);
         }

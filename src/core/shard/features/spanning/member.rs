@@ -9,7 +9,7 @@ use crate::api::deadline::Deadline;
 use crate::api::transaction::absent_at;
 use crate::api::{Attempt, Command, Op, Reply, Request, RequestId, Transaction};
 use crate::hash::Key;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::eval::{self, Keyspace, Stop, typed};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
@@ -86,7 +86,7 @@ impl Member {
             let fetched = &fetches.keys[key].version;
             let is_same =
                 fetched == watched || absent_at(fetched).and(absent_at(watched)).is_some();
-            if planted(ExtraBug::GroupHidesWrites) {
+            if planted(Bug::GroupHidesWrites) {
                 return !is_same;
             }
             !is_same || keyspace.is_written(key)

@@ -1,4 +1,4 @@
-//! The coordinator of transactions whose keys lie in several partitions, from feature level 5 on.
+//! The coordinator of transactions whose keys lie in several partitions.
 //!
 //! It fetches the keys from their leaders, runs the commands on that copy, and commits the effects
 //! in two phases. `consensus/intents/` has the leaders' side.

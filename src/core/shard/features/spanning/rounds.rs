@@ -15,8 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::api::deadline::Deadline;
 use crate::api::transaction::Arrival;
-use crate::api::{Fault, FaultReason, Request};
-use crate::bounds::Bound;
+use crate::api::{Fault, Request};
 use crate::hash::PartitionId;
 use crate::limits::{
     INTENT_PATIENCE_MS, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, TIMEOUT_MS_MAX,
@@ -156,11 +155,7 @@ impl Rounds {
         let obstacle = &mut self.participants.entry(partition).or_default().obstacle;
         obstacle.take_if(|obstacle| obstacle.0 != intent);
         let stopped_ms = now.ms_since(obstacle.get_or_insert((intent, now)).1);
-        if stopped_ms < self.limit_ms(SPANNING_TIMEOUT_MS) {
-            Ok(())
-        } else {
-            Err(FaultReason::KeyInUse.into_fault())
-        }
+        if stopped_ms < self.limit_ms(SPANNING_TIMEOUT_MS) { Ok(()) } else { Err(Fault::KeyInUse) }
     }
 
     fn limit_ms(&self, usual_ms: u64) -> u64 {
@@ -171,9 +166,7 @@ impl Rounds {
     /// extends the wait.
     fn patience_ms(&self, cx: &Context<'_>) -> u64 {
         let distance_ms = PATIENCE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
-        // Up to two further rounds follow a slow prepare (`commit.rs`).
-        let rounds = if self.slowest_ms > Bound::LostLocks.get() / 2 { 4 } else { 2 };
-        let measured_ms = if self.attempt.number == 0 { 0 } else { rounds * self.slowest_ms };
+        let measured_ms = if self.attempt.number == 0 { 0 } else { 2 * self.slowest_ms };
         measured_ms.max(u64::from(INTENT_PATIENCE_MS) + distance_ms + self.allowance_ms())
     }
 

@@ -3,7 +3,7 @@
 use super::group::Group;
 use crate::api::size::Size;
 use crate::api::transaction::Transaction;
-use crate::api::{Attempt, Capability, Command, Op, Request};
+use crate::api::{Attempt, Command, Op, Request};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{GROUP_KEYS_MAX, RUN_BYTES_MAX};
 use crate::redis::transaction::{blindly_set_keys, first_named_key};
@@ -79,10 +79,10 @@ impl Subject {
 
     /// The keys that the first attempt need not read. A large transaction reserves all its keys,
     /// because it has more to lose in a conflict.
-    pub(super) fn take_unread(&mut self, cx: &Context<'_>) -> Vec<Key> {
+    pub(super) fn take_unread(&mut self) -> Vec<Key> {
         let (keys, size) = (std::mem::take(&mut self.overwritten), Size::of_command(&self.command));
         let is_small = size.keys <= GROUP_KEYS_MAX && size.bytes <= RUN_BYTES_MAX;
-        if is_small && cx.view.supports(Capability::UnreadPrepares) { keys } else { Vec::new() }
+        if is_small { keys } else { Vec::new() }
     }
 
     /// The number of commands that a run has.

@@ -8,13 +8,12 @@ use rand::RngExt;
 use super::readers::Readers;
 use super::sequence::Sequence;
 use super::{MESSAGE_KEYS_MAX, Peer, renewal_ms, send};
-use crate::api::Capability;
 use crate::bounds::Bound;
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::limits::SHARDS_MAX;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::tracking::{KeyChange, Prefixes};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
@@ -114,7 +113,7 @@ impl Listener {
                 } else {
                     first.latest_local_time(changed_us, report.now_us, now)
                 };
-                if !planted(ExtraBug::TrackingRaceIgnored) {
+                if !planted(Bug::TrackingRaceIgnored) {
                     self.readers.invalidate(&KeyChange::of(token), latest);
                 }
             }
@@ -130,7 +129,7 @@ impl Listener {
         if self.due.take_if(|due| *due <= now).is_none() {
             return;
         }
-        if self.readers.is_empty() || !cx.view.supports(Capability::ClientTracking) {
+        if self.readers.is_empty() || !cx.view.has_layout() {
             self.end_leases(cx);
             self.readers.unsent.clear();
             return self.answer_waiters(cx);

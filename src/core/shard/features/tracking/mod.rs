@@ -26,7 +26,7 @@ mod sequence;
 use std::collections::BTreeMap;
 use std::mem;
 
-use crate::api::{Capability, Fault};
+use crate::api::Fault;
 use crate::bounds::Bound;
 use crate::causality::NodeId;
 use crate::redis::pubsub::Subscriber;
@@ -67,9 +67,6 @@ impl Tracking {
         left_ms: u32,
     ) -> Result<(), Fault> {
         cx.view.require_layout()?;
-        if !cx.view.supports(Capability::ClientTracking) {
-            return Err(Capability::ClientTracking.refusal("CLIENT TRACKING"));
-        }
         self.listener.add_waiter(origin, cx.now.mono.plus_ms(renewal_ms().min(left_ms.into())));
         Ok(())
     }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::causality::{ActorExt, Dot, NodeId, PartitionClock};
+use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{DOT_LOG_BORROWED_MAX, REPLICA_SET_MAX};
 use crate::marks::sometimes;
@@ -303,9 +303,9 @@ mod tests {
             id: RequestId(id),
             at_ms: 0,
             dot: dot(seq),
-            print: 0,
+            fingerprint: 0,
             existed: false,
-            owed: false,
+            in_logged_batch: false,
         };
         Record {
             key: Key::plain(key.to_owned()),

@@ -19,7 +19,7 @@ use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::limits::SCAN_TIMEOUT_MS;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::consensus::{EntryId, LogEntry};
 use crate::shard::protocol::{Message, PageOf};
 use crate::shard::replica::{Duty, Partition};
@@ -60,7 +60,7 @@ impl Doubt {
             owned.clock().base_of(entry.head.last.actor) < entry.head.last.seq
                 && token.is_none_or(|token| entry.items.iter().any(|item| item.key.token == token))
         };
-        if planted(ExtraBug::ReadIgnoresVote) || planted(Bug::LogReplyBeforeApplied) {
+        if planted(Bug::ReadIgnoresVote) || planted(Bug::LogReplyBeforeApplied) {
             return false;
         }
         // The first write of a log is acknowledged only once a majority has applied it.
@@ -72,7 +72,7 @@ impl Doubt {
     /// Whether the replica acknowledges no write until it has its vote back, even if the log has
     /// never written anything (`replication/holds`).
     pub(crate) fn delays_writes(&self, owned: &Partition) -> bool {
-        self.is_total && owned.locks.stays_unsure && owned.may(Duty::Vote)
+        self.is_total && owned.locks.may_be_relied_on && owned.may(Duty::Vote)
     }
 
     pub(crate) fn holds_up(&self, owned: &Partition, read: &Message) -> bool {

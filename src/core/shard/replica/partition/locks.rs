@@ -20,7 +20,6 @@ use crate::shard::protocol::ledger::{Intent, Ledger, Lock};
 use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::steps::AttemptId;
 use crate::shard::replica::Duty;
-use crate::time::Mono;
 
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
@@ -30,11 +29,8 @@ pub(crate) struct Locks {
     newest: u64,
     /// The ledger is still on disk, or corrupt.
     pub(crate) is_unread: bool,
-    /// Until this time, a transaction that was prepared before this start may still be locking
-    /// keys.
-    pub(crate) unsure_until: Mono,
-    /// Whether that doubt outlasts `unsure_until`, for as long as the locks are not recovered.
-    pub(crate) stays_unsure: bool,
+    /// Whether a transaction that was prepared before this start may rely on this replica's locks.
+    pub(crate) may_be_relied_on: bool,
 }
 
 /// The locks of one intent.
@@ -238,8 +234,8 @@ impl Holder {
 impl Partition {
     /// Whether this replica may have forgotten a lock that a transaction still relies on.
     #[inline]
-    pub(crate) fn may_lack_locks(&self, now: Mono) -> bool {
-        (self.locks.stays_unsure || now < self.locks.unsure_until)
+    pub(crate) fn may_lack_locks(&self) -> bool {
+        self.locks.may_be_relied_on
             && (self.locks.is_unread || self.doubt.is_total || !self.may(Duty::Vote))
     }
 }

@@ -17,7 +17,7 @@ use crate::api::convergent::spans::{Spans, is_cut, is_span, is_tally};
 use crate::causality::{Dot, Object};
 use crate::hash::{Key, Token};
 use crate::ordering::CollectMap;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 /// The approximate memory for one collection, and for each of its chunks and each member of its
 /// head.
@@ -66,7 +66,7 @@ impl MemberCounts {
     }
 
     pub(crate) fn on_put(&mut self, token: Token) {
-        if planted(ExtraBug::MemberCountNotUpdated) {
+        if planted(Bug::MemberCountNotUpdated) {
             return;
         }
         if let Some(count) = first_token(token).and_then(|first| self.counts.get_mut(&first))

@@ -44,7 +44,7 @@ use super::{Condition, Duty, Record, Table};
 use crate::api::Cause;
 use crate::bounds::Bound;
 use crate::causality::{
-    Actor, ActorExt, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
+    Actor, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
     fill_from_siblings, reconcile, strip,
 };
 use crate::hash::{Key, PartitionId, Token};

@@ -11,7 +11,7 @@ use super::locks::Keys;
 use super::write::Seen;
 use crate::causality::{Dot, Object, RoundId};
 use crate::hash::Token;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::consensus::{Append, Ballot, LogEntry, Phase, ReadSet};
 
 /// The most rounds that are kept. Only the newest can be undecided, with two reads and one entry.
@@ -33,7 +33,7 @@ struct Round {
 
 impl OpenRounds {
     fn on_read(&mut self, (ballot, parent): (Ballot, u64), serial: u64, keys: &ReadSet) {
-        if planted(ExtraBug::DeleteKnowsOnlyVotes) {
+        if planted(Bug::DeleteKnowsOnlyVotes) {
             return;
         }
         let position = (ballot, parent + 1);
@@ -166,7 +166,7 @@ impl Partition {
         }
         let spares_siblings =
             seen.vector().is_some() && !held.entries.iter().all(|entry| seen.replaces(entry));
-        if planted(ExtraBug::DeleteIgnoresOpenVote) {
+        if planted(Bug::DeleteIgnoresOpenVote) {
             return;
         }
         if is_delete && !spares_siblings {

@@ -9,9 +9,9 @@
 //! version.
 
 use super::Partition;
-use crate::causality::{ActorExt, Dot, Entry, Object, PartitionClock};
+use crate::causality::{Dot, Entry, Object, PartitionClock};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::ReplicaItem;
 use crate::shard::replica::Duty;
 
@@ -83,7 +83,7 @@ pub(super) fn purge_needs_event(stored: &Object, removed: &[Dot], unix_ms: u64) 
 impl Partition {
     /// Mints the dot of a removal. Its record must be put in the same step.
     pub(super) fn removal_event(&mut self) -> Option<Dot> {
-        if planted(ExtraBug::RemovalWithoutEvent) {
+        if planted(Bug::RemovalWithoutEvent) {
             return None;
         }
         let may_mint = self.may(Duty::SpreadRemoval);

@@ -6,7 +6,7 @@
 use super::{Seen, Write};
 use crate::api::Expiry;
 use crate::causality::{Entry, Object, has_expired};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 impl Write {
     /// Makes this write give `renewed`, the live winner of `stored`, its expiry.
@@ -16,7 +16,7 @@ impl Write {
         (self.value, self.keeps_value) = (Some(renewed.payload.clone()), true);
         (self.hlc, self.rid) = (renewed.hlc, stored.renewed_fingerprint(renewed));
         self.origin = Some(renewed.origin().unwrap_or(renewed.dot));
-        if planted(ExtraBug::RenewalRevives) {
+        if planted(Bug::RenewalRevives) {
             self.origin = None;
         }
         let is_replaced = |entry: &&Entry| {

@@ -5,7 +5,7 @@
 
 use super::{Partition, State};
 use crate::api::Cause;
-use crate::causality::{ActorExt, Dot, Dots, Entry, Object, VersionVector};
+use crate::causality::{Dot, Dots, Entry, Object, VersionVector};
 use crate::shard::protocol::ReplicaItem;
 use crate::shard::replica::Record;
 

@@ -11,7 +11,7 @@ use crate::causality::{
 use crate::hash::Key;
 use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::{BATCH_LOG_BUCKET, ReplicaItem, Stamp};
 use crate::shard::replica::{Duty, Partition, Record, WriteIdentity};
 use crate::time::Hlc;
@@ -133,7 +133,7 @@ impl Minted {
             !own.is_part() || others.clone().all(|other| other.dot.actor != own.dot.actor)
         };
         let mut is_alone = others.clone().next().is_none();
-        if planted(ExtraBug::WriteContextCoversSiblings) {
+        if planted(Bug::WriteContextCoversSiblings) {
             is_alone = true;
         }
         if is_alone {
@@ -447,7 +447,7 @@ impl Partition {
 
 pub(crate) fn stamp_of(identity: WriteIdentity, dot: Dot, existed: bool, at_ms: u64) -> Stamp {
     let WriteIdentity { id, fingerprint, in_logged_batch } = identity;
-    Stamp { id, at_ms, dot, print: fingerprint, existed, owed: in_logged_batch }
+    Stamp { id, at_ms, dot, fingerprint, existed, in_logged_batch }
 }
 
 /// The live sibling that the request of this write made earlier, here or at another leader.

@@ -28,13 +28,12 @@ use super::listing::{List, lost_removals, with_unnamed_keys};
 use super::push::{KEYS_MAX, MESSAGE_BYTES};
 use super::{AntiEntropy, FinishedComparison};
 use crate::api::convergent::chunks::{CHUNK_BUCKET, chunk_owner};
-use crate::api::{Capability, Cause, Scan};
+use crate::api::{Cause, Scan};
 use crate::causality::{Dot, NodeId, Object, PartitionClock, reconcile};
-use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
 use crate::shard::protocol::listing::{AbridgedKey, Body, Listing};
 use crate::shard::protocol::message::listed_bytes;
@@ -109,7 +108,7 @@ pub(crate) struct KeyCompareOp {
     listing: usize,
     /// Whether this is the copy of a partition that was lost, or that a ring change asks for.
     is_transfer: bool,
-    /// Whether a listing may include values: the partition is being rebuilt, at feature level 2.
+    /// Whether a listing may include values: the partition is being rebuilt.
     may_be_bulk: bool,
     /// Whether the first of the other replicas lists its values too, because many keys of the last
     /// range were missing here. They are then written without a read of their own.
@@ -212,7 +211,7 @@ impl KeyCompareOp {
         let has_all_replicas = only.is_some() || cx.view.replicas(partition).iter().all(is_heard);
         let is_transfer = matches!(scope, Scope::Transfer);
         let is_lost = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
-        let is_bulk = is_transfer && is_lost && layout.supports(Capability::BulkTransfers);
+        let is_bulk = is_transfer && is_lost;
         let is_far = others.iter().any(|&node| !cx.view.is_near(node));
         let range_keys =
             anti_entropy.config.range_keys.min(if is_far { u16::MAX } else { NEAR_RANGE_KEYS });
@@ -227,7 +226,7 @@ impl KeyCompareOp {
             is_transfer,
             may_be_bulk: is_bulk,
             is_bulk,
-            is_delta: only.is_none() && !is_lost && layout.supports(Capability::AbridgedListings),
+            is_delta: only.is_none() && !is_lost,
             range_keys,
             limit: range_keys,
             deadline: cx.now.mono,
@@ -278,7 +277,7 @@ impl KeyCompareOp {
             cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
         }
         // A corrupt record that is still in the cache shows no difference, so no key is merged.
-        if !planted(ExtraBug::CachedRotTakenForAbsent) {
+        if !planted(Bug::CachedRotTakenForAbsent) {
             self.is_claimed |=
                 request_index > 0 && items.iter().any(|(_, object)| !object.entries.is_empty());
         }
@@ -455,7 +454,7 @@ impl KeyCompareOp {
         {
             owned.comparison.get_or_insert_default().begin_range();
         }
-        let may_abridge = self.only.is_none() && cx.view.supports(Capability::AbridgedListings);
+        let may_abridge = self.only.is_none();
         for index in 0..self.replicas.len() {
             let is_abridged = may_abridge && (index > SOURCE || index == SOURCE && self.is_delta);
             self.ask_for_listing(cx, index, is_abridged);
@@ -486,7 +485,7 @@ impl KeyCompareOp {
         };
         // This replica's own vote may stay open until the record is repaired.
         let awaits_votes = self.only.is_some() && index > 0;
-        cx.send(Seq(0), node, cx.view.settled_if(awaits_votes, message));
+        cx.send(Seq(0), node, message.settled_if(awaits_votes));
     }
 
     /// Whether all listings of the range are here. One that has abridged a key which only its
@@ -526,7 +525,7 @@ impl KeyCompareOp {
         };
         // The sources may have been full when this node purged its former copy (`ring/purge.rs`).
         let lacks_claimed = || {
-            if planted(ExtraBug::RegainedCopyIncomplete) {
+            if planted(Bug::RegainedCopyIncomplete) {
                 return false;
             }
             owned.claimed.as_ref().is_some_and(|claimed| self.known.lacks(claimed) > 0)
@@ -537,7 +536,7 @@ impl KeyCompareOp {
             && (mine.items.iter().any(is_orphan)
                 || lacks_claimed()
                 || remains.any(|list| list.items.iter().any(|(_, object)| is_unknown(object))));
-        if planted(ExtraBug::RebuildKeepsOrphans) {
+        if planted(Bug::RebuildKeepsOrphans) {
             finds = false;
         }
         sometimes!("a rebuild waited for every holder", finds);
@@ -664,7 +663,7 @@ impl KeyCompareOp {
         // No client could overwrite an internal record, so that one is given up at once.
         let mut has_source =
             merging.is_certain || !object.entries.is_empty() || key.bucket.is_internal();
-        if planted(ExtraBug::LostKeyRepairedAsAbsent) {
+        if planted(Bug::LostKeyRepairedAsAbsent) {
             has_source = true;
         }
         let may_replace = self.only.is_none_or(|token| cx.repairs.may_replace(token, has_source));

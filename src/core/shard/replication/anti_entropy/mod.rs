@@ -30,9 +30,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use super::ring::{Ring, transfer};
-use crate::api::{Capability, Cause};
+use crate::api::Cause;
 use crate::causality::{Dot, NodeId, PartitionClock};
-use crate::cluster::LayoutRingExt;
 use crate::hash::{PartitionId, Token};
 use crate::limits::{
     DOT_LOG_ENTRIES_MAX, PAGE_KEYS_MAX, SYNC_BYTES_PER_S_DEFAULT, WRITE_TIMEOUT_MS,
@@ -408,8 +407,7 @@ impl AntiEntropy {
             let replica_set = cx.view.holders(owned.id());
             // Computed lazily: a single-node cluster never needs the count.
             let events = LazyCell::new(|| owned.clock().events());
-            let next = retirement::next_retirement(owned)
-                .filter(|_| cx.view.supports(Capability::ActorRetirement));
+            let next = retirement::next_retirement(owned);
             for (member, &node) in
                 replica_set.iter().enumerate().filter(|(_, node)| Some(**node) != me)
             {

@@ -8,11 +8,10 @@
 //! which it has several old actors.
 
 use super::{AntiEntropy, Pair, RETRY_MS};
-use crate::api::Capability;
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
 use crate::shard::replica::{Condition, Duty, Partition};
 
@@ -24,7 +23,7 @@ const OVERDUE_PARTITIONS_MAX: usize = 1_024;
 impl AntiEntropy {
     /// Retires this node's old actors wherever all holders agree on their events.
     pub(crate) fn retire_actors(&mut self, cx: &mut Context<'_>) {
-        if !may_retire(cx) {
+        if cx.is(Condition::DiskFull) {
             return;
         }
         let due =
@@ -38,7 +37,7 @@ impl AntiEntropy {
                 peer.is_some_and(|peer| peer.agreed_retirement == Some(retirement))
             };
             let mut all_agree = others.iter().all(agrees);
-            if planted(ExtraBug::ActorsRetiredAlone) {
+            if planted(Bug::ActorsRetiredAlone) {
                 all_agree = true;
             }
             if all_agree {
@@ -88,13 +87,13 @@ impl AntiEntropy {
             let is_due =
                 cx.partitions.able_to(Duty::Purge, pair.0).map(Partition::clock).is_some_and(
                     |ours| {
-                        if planted(ExtraBug::ActorsRetiredAlone) {
+                        if planted(Bug::ActorsRetiredAlone) {
                             return !ours.is_retired(retirement.actor);
                         }
                         !ours.is_retired(retirement.actor) && ours.has_events_of(retirement)
                     },
                 );
-            if is_due && may_retire(cx) {
+            if is_due && !cx.is(Condition::DiskFull) {
                 self.retire(cx, pair.0, retirement);
             }
         }
@@ -128,8 +127,4 @@ pub(super) fn next_retirement(owned: &Partition) -> Option<Dot> {
 fn is_overdue(cx: &Context<'_>, id: PartitionId, retirement: Dot) -> bool {
     let owned = cx.partitions.owned(id);
     owned.is_some_and(|owned| owned.clock().until(retirement.actor).actors() >= OVERDUE_ENTRIES)
-}
-
-fn may_retire(cx: &Context<'_>) -> bool {
-    cx.view.supports(Capability::ActorRetirement) && !cx.is(Condition::DiskFull)
 }

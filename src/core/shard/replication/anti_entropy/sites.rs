@@ -19,11 +19,11 @@ use std::mem;
 
 use super::{AntiEntropy, Pair, PeerState, RETRY_MS, SETTLED_ROUNDS};
 use crate::causality::{Dot, NodeId, PartitionClock};
-use crate::cluster::{LayoutSitesExt, SiteId};
+use crate::cluster::SiteId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::ordering::CollectMap;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
 use crate::shard::replica::Duty;
 use crate::shard::replica::partition::dot_log::Missing;
@@ -202,7 +202,7 @@ impl AntiEntropy {
         if self.are_gateways(view, pair) {
             now >= found.plus_ms(patience_ms)
         } else {
-            if planted(ExtraBug::OnlyGatewaysRepair) {
+            if planted(Bug::OnlyGatewaysRepair) {
                 return false;
             }
             now >= found.plus_ms(2 * patience_ms)

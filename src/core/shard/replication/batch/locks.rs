@@ -19,7 +19,7 @@ use bytes::Bytes;
 use super::failover;
 use crate::api::deadline::Deadline;
 use crate::api::{BatchKind, Fault, Item};
-use crate::causality::{Entry, NodeId, Object, VersionVector};
+use crate::causality::{Entry, NodeId, Object, Overwrite, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{SHARDS_MAX, TIMEOUT_MS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
@@ -265,7 +265,7 @@ impl BatchLocks {
                     };
                     let identity = given.map(|id| WriteIdentity::of_item(id, kind, &key, &value));
                     let (keeps_losers, overwrite) =
-                        (cx.view.keeps_losers(&key), cx.view.overwrite(&key));
+                        (cx.view.keeps_losers(&key), Overwrite::of_plain_write(&key));
                     let plain = Write::new(key, Some(value), expiry, hlc);
                     let write =
                         Write { seen, rid, identity, attempt, keeps_losers, overwrite, ..plain };
@@ -485,8 +485,14 @@ mod tests {
     #[test]
     fn only_a_write_that_will_be_applied_drops_the_payloads_that_it_replaces() {
         let dot = Dot { actor: Actor(1), seq: 1 };
-        let stamp =
-            Stamp { id: RequestId(7), at_ms: 1, dot, print: 1, existed: false, owed: false };
+        let stamp = Stamp {
+            id: RequestId(7),
+            at_ms: 1,
+            dot,
+            fingerprint: 1,
+            existed: false,
+            in_logged_batch: false,
+        };
         let left = |done: Option<Stamp>| {
             let (key, value) = (Key::plain("k"), Some(Bytes::from_static(b"again")));
             let (expiry, seen, hlc) = (Expiry::Never, Seen::All, Hlc(1));
@@ -504,7 +510,7 @@ mod tests {
                 keeps_value,
                 origin: None,
                 keeps_losers,
-                overwrite: crate::causality::Overwrite::None,
+                overwrite: Overwrite::None,
             };
             let later = Entry::register(dot, Hlc(2), Bytes::from_static(b"later"));
             let mut stored = Object { entries: vec![later], ..Object::default() };

@@ -23,7 +23,7 @@ use crate::api::{Consistency, Expiry, Fault, Item, RequestId};
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
 use crate::shard::protocol::BATCH_LOG_BUCKET;
 use crate::shard::replica::WriteIdentity;
@@ -42,8 +42,7 @@ pub(crate) const COORDINATOR_MS_MAX: u32 = 9_000;
 /// peers.
 const OWN_TIMEOUT_MS: u64 = 2_000;
 const _: () = assert!((COORDINATOR_MS_MAX as u64) < TIMEOUT_MS);
-/// Batch log formats: one expiry shared by all items; one per item; the latter with deletions,
-/// from feature level 2 on.
+/// Batch log formats: one expiry shared by all items; one per item; the latter with deletions.
 const VERSION_COMMON: u8 = 1;
 const VERSION_EXPIRIES: u8 = 2;
 const VERSION_DELETIONS: u8 = 3;
@@ -107,7 +106,7 @@ impl BatchLog {
     /// is deleted in its own site first, so another site replays it only after asking that site.
     pub(crate) fn demand(view: &ShardView, log: &Key) -> Demand {
         let site = log.bytes.get(size_of::<u128>()..).unwrap_or_default();
-        if planted(ExtraBug::BatchReplayedAbroad) && !site.is_empty() {
+        if planted(Bug::BatchReplayedAbroad) && !site.is_empty() {
             return Demand::at(Consistency::Local);
         }
         Demand::at(if site.is_empty() {

@@ -26,7 +26,7 @@ use crate::causality::{Dot, NodeId};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests, order};
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::read;
@@ -504,7 +504,7 @@ impl LoggedBatchOp {
         let (needed, mut left) = (quorum.size(), order::nearest(cx.view, quorum));
         // The write of the log cannot fail over, so it must not go to the leader that just failed.
         let mut sick = self.client.as_ref().and_then(|client| Some(client.failed?.leader));
-        if planted(ExtraBug::BatchLogAtSickLeader) {
+        if planted(Bug::BatchLogAtSickLeader) {
             sick = None;
         }
         left.order_by_key(|&node| Some(node) == sick);

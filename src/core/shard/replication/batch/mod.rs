@@ -29,7 +29,6 @@ use super::{key_events, relay};
 use crate::api::deadline::Deadline;
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId};
 use crate::causality::{Dot, NodeId};
-use crate::cluster::LayoutRingExt;
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::BATCHES_BYTES_MAX;
 use crate::marks::sometimes;
@@ -793,7 +792,7 @@ pub(crate) fn check_duplicates(items: &[Item]) -> Result<(), Fault> {
 }
 
 /// Converts a client fault to the refusal sent to a peer.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "the caller has matched the operation")]
 fn nack(fault: &Fault) -> Nack {
     match fault {
         Fault::Overloaded { .. } | Fault::OutOfMemory => Nack::Overloaded,

@@ -25,7 +25,6 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 
-use crate::api::Capability;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CONTENT_CHECK_KEYS_MAX, WRITE_TIMEOUT_MS};
@@ -73,11 +72,9 @@ impl ContentCheck {
         Self { range_keys: range_keys.min(CONTENT_CHECK_KEYS_MAX), ..Self::default() }
     }
 
-    /// Begins the walk once there are other nodes, and all of them support the messages of the
-    /// content check.
+    /// Begins the walk once there are other nodes.
     pub(crate) fn on_view(&mut self, cx: &mut Context<'_>) {
         if let (Some(pause_ms), None) = (self.pause_ms, self.cursor)
-            && cx.view.supports(Capability::ContentCheck)
             && cx.view.layout().is_some_and(|layout| layout.roles.len() > 1)
         {
             self.cursor = Some(Token(cx.random.random()));
@@ -108,11 +105,6 @@ impl ContentCheck {
 
     pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
         if self.deadline.take_if(|deadline| *deadline <= cx.now.mono).is_none() {
-            return;
-        }
-        if !cx.view.supports(Capability::ContentCheck) {
-            // The control plane may ask for passes before this shard has heard of the upgrade.
-            self.deadline = Some(cx.now.mono.plus_ms(PASS_PAUSE_MS));
             return;
         }
         self.note_ready_partitions(cx);

@@ -21,7 +21,7 @@ use crate::causality::{Dots, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::CONTENT_CHECK_KEYS_MAX;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::{CallId, Message, ReadAnswer, Seq};
 use crate::shard::replica::Duty;
@@ -179,7 +179,7 @@ impl RepairOp {
             RepairStage::ReadingClocks | RepairStage::CatchingUp => {
                 self.stage = RepairStage::CatchingUp;
                 let mut has_caught_up = owned.clock().includes(&self.clock);
-                if planted(ExtraBug::LagTakenForDivergence) {
+                if planted(Bug::LagTakenForDivergence) {
                     has_caught_up = true;
                 }
                 if has_caught_up {

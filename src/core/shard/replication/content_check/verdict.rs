@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 
 use crate::causality::{Dot, Entry, Object, PartitionClock, VersionVector};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 
 /// What this replica may have purged.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +74,7 @@ fn elected<'a>(copies: &'a [Object], dot: Dot, clock: &PartitionClock) -> Option
             && !copies.iter().any(|copy| copy.ctx.covers(event) && version(copy, dot).is_some())
     };
     let has_cause = |copy: &Object| {
-        if planted(ExtraBug::RepairSpreadsLoss) {
+        if planted(Bug::RepairSpreadsLoss) {
             return true;
         }
         copy.ctx.iter().any(is_cause)

@@ -13,12 +13,11 @@ use super::needs_order;
 use crate::api::convergent::Edit;
 use crate::api::convergent::chunks::{MemberRead, Wanted, is_chunked};
 use crate::api::{
-    Command, ConvergentWrite, Expiry, Fault, Op, Outcome, Reply, Request, RequestId, Subcode,
-    Transaction,
+    Command, ConvergentWrite, Expiry, Fault, InternalReply, Op, Outcome, Reply, Request, RequestId,
+    Subcode, Transaction,
 };
 use crate::causality::{Dot, Entry};
 use crate::hash::{Key, PartitionId};
-use crate::legacy::BlockWritten;
 use crate::ordering::OrderBy;
 use crate::redis::commands::{Group, Route, Shortcut};
 use crate::redis::eval::{Environment, Keyspace, Stop, Stored};
@@ -66,9 +65,9 @@ impl Block {
             Quorum::of_write(cx.view, request, &place.replica_set)?
                 .check_writable(cx.view, place.partition)?;
         }
-        let (seed, level) = (cx.random.random(), cx.view.require_layout()?.feature_level);
+        let seed = cx.random.random();
         let block = Self {
-            environment: Environment::new(&transaction, cx.now.unix_ms, seed, level),
+            environment: Environment::new(&transaction, cx.now.unix_ms, seed),
             wanted: wanted_members(&transaction),
             transaction,
             id: *request.request_id.get_or_insert_with(|| cx.new_request_id()),
@@ -115,11 +114,12 @@ impl Block {
             if self.found.insert(index, value).is_none() && needs_members {
                 self.left.push_front((index, Vec::new()));
             }
+        } else if let Reply::Internal(InternalReply::BlockWritten { mut block, .. }) = reply {
+            self.found.insert(index, block.found);
+            self.events.append(&mut block.events);
+            self.may_be_applied = true;
         } else if let Some(written) = reply.written() {
-            if let Some(BlockWritten { found, mut events }) = BlockWritten::decode(written) {
-                self.found.insert(index, found);
-                self.events.append(&mut events);
-            } else if let Ok(place) = cx.view.place(&self.transaction.keys[index]) {
+            if let Ok(place) = cx.view.place(&self.transaction.keys[index]) {
                 self.events.push((place.partition, written.dot));
             }
             self.may_be_applied = true;

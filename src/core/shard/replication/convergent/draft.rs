@@ -12,10 +12,7 @@ use crate::api::convergent::spans::is_split;
 use crate::api::{ConvergentWrite, Fault, Rejection};
 use crate::causality::{Dot, Dots, Entry, Object, Overwrite, VersionVector};
 use crate::hash::Key;
-use crate::limits::{
-    CONVERGENT_BLOCK_WORK_MAX, CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX,
-    VALUE_BYTES_CEILING,
-};
+use crate::limits::{CONVERGENT_BLOCK_WORK_MAX, VALUE_BYTES_CEILING};
 use crate::marks::sometimes;
 use crate::ordering::CollectMap;
 use crate::redis::{Refusal, aborted};
@@ -30,10 +27,6 @@ pub(crate) struct Leader {
     pub(crate) next: Dot,
     pub(crate) hlc: Hlc,
     pub(crate) unix_ms: u64,
-    /// Whether the cluster supports counters that store runs of increments.
-    pub(crate) supports_runs: bool,
-    /// Whether the cluster supports collections in chunks.
-    pub(crate) supports_chunks: bool,
     /// The run of a counter that may absorb the older ones, by its first dot.
     pub(crate) fold_point: Option<Dot>,
     /// The losers that expire with a string.
@@ -121,13 +114,9 @@ impl Draft {
             };
             draft.outcomes.push(outcome);
         }
-        if leader.supports_chunks {
-            check_members(write)?;
-            let chunks = chunks.named.values().zip(draft.chunks.values().map(|(chunk, _)| chunk));
-            chunks.chain([(held, &draft.object)]).try_for_each(check_record)?;
-        } else {
-            check_size(write, held, &draft.object)?;
-        }
+        check_members(write)?;
+        let chunks = chunks.named.values().zip(draft.chunks.values().map(|(chunk, _)| chunk));
+        chunks.chain([(held, &draft.object)]).try_for_each(check_record)?;
         Ok(draft)
     }
 
@@ -196,29 +185,6 @@ fn check_record((before, after): (&Object, &Object)) -> Result<(), Fault> {
     });
     if bytes > VALUE_BYTES_CEILING.max(had) && after.values().nth(1).is_some() {
         return Err(Fault::ValueTooLarge { bytes: bytes as u64, max: VALUE_BYTES_CEILING as u64 });
-    }
-    Ok(())
-}
-
-/// Refuses growth beyond the limits of a collection that cannot be split. A merge may exceed the
-/// limits, so shrinking is always allowed.
-fn check_size(write: &ConvergentWrite, before: &Object, after: &Object) -> Result<(), Fault> {
-    let [(had_count, had_bytes), (count, bytes)] = [before, after].map(|object| {
-        let members = object.values().filter(|entry| kind_of(entry) != Kind::String);
-        let bytes: usize =
-            members.clone().map(|entry| entry.path.len() + entry.payload.len()).sum();
-        (members.count(), bytes as u64)
-    });
-    if bytes > write.bytes_max.max(had_bytes) {
-        return Err(Fault::ValueTooLarge { bytes, max: write.bytes_max });
-    }
-    let is_whole = matches!(write.edit.steps(), [Edit::Replace { .. }, ..]);
-    let most = if is_whole { CONVERGENT_RESTORED_ENTRIES_MAX } else { CONVERGENT_ENTRIES_MAX };
-    if count > most.max(had_count) {
-        return Err(aborted(format!(
-            "a convergent set or hash may have at most {most} members; spread them over several \
-             keys"
-        )));
     }
     Ok(())
 }

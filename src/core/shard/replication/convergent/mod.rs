@@ -21,12 +21,10 @@ use bytes::Bytes;
 use crate::api::collection::{Kind, Pair, members};
 use crate::api::convergent::Edit;
 use crate::api::{
-    Capability, Command, Condition, ConvergentWrite, Expiry, Fault, OnlyIf, Op, Request,
-    Transaction, Upload,
+    Command, Condition, ConvergentWrite, Expiry, Fault, OnlyIf, Op, Request, Transaction, Upload,
 };
 use crate::redis::{Arguments, Refusal, commands};
 use crate::shard::view::ShardView;
-use crate::shard::view::placement::{has_ttl, is_block, reads_members};
 
 /// Translates a request if its bucket is convergent. Whatever would need the log is refused.
 #[inline(always)]
@@ -38,17 +36,7 @@ pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
     if request.previous && matches!(request.op, Op::Put { .. } | Op::Delete { .. }) {
         return Err(needs_order("a write that returns the old value").into());
     }
-    if let Op::Put { expiry, .. } = &mut request.op
-        && *expiry == Expiry::Kept
-        && !view.supports(Capability::ConvergentExpiry)
-    {
-        *expiry = Expiry::Never;
-    }
     let write = if let Op::Conditional(command) = &request.op {
-        let has_parts = reads_members(command) || matches!(**command, Command::SetPart(_));
-        if has_parts && !view.supports(Capability::ConvergentChunks) {
-            return Err(refusal_of_parts(command).into());
-        }
         write_of(command, request.previous)?
     } else if let Op::Expire { key, expiry, only_if } = &request.op {
         let edit = Edit::Expire(*expiry, *only_if);
@@ -56,29 +44,12 @@ pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
     } else {
         None
     };
-    let sets_ttl = has_ttl(&request.op) || write.as_ref().is_some_and(|write| write.edit.has_ttl());
-    if !view.supports(Capability::ConvergentExpiry) && (sets_ttl || is_block(&request.op)) {
-        return Err(Capability::ConvergentExpiry
-            .refusal("a TTL or MULTI in a convergent bucket")
-            .into());
-    }
     if let Some(mut write) = write {
         let of_bucket = layout.buckets.policy(bucket).and_then(|policy| policy.value_bytes_max);
         write.bytes_max = write.bytes_max.min(of_bucket.map_or(u64::MAX, u64::from));
         request.op = Op::Conditional(Box::new(Command::Convergent(Box::new(write))));
     }
     Ok(())
-}
-
-/// Why a node below feature level 4 refuses a command on the parts of a collection.
-fn refusal_of_parts(command: &Command) -> Fault {
-    if matches!(command, Command::GetPart(_) | Command::SetPart(_)) {
-        return Capability::ConvergentChunks.refusal("a convergent collection in parts");
-    }
-    // The other commands follow a read that found parts, so the cluster has been upgraded.
-    let detail =
-        "this node has not yet stored the upgrade of the cluster; retry, or use another node";
-    Fault::Unavailable { needed: 1, answered: 0, detail: String::from(detail) }
 }
 
 /// The convergent write that does what a command does; `None` if the command can stay as it is.

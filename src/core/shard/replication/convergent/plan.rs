@@ -11,12 +11,12 @@ use bytes::Bytes;
 use super::draft::Leader;
 use crate::api::collection::{Kind, Pair};
 use crate::api::convergent::Edit;
-use crate::api::convergent::entries::{Part, Share, by_name, kind_of, of_parts, shown_kind, sum};
+use crate::api::convergent::entries::{Part, by_name, kind_of, of_parts, shown_kind, sum};
 use crate::api::convergent::runs::{Runs, record_resets};
 use crate::api::{Expiry, Fault, OnlyIf, Rejection};
 use crate::causality::{Dot, Entry, Object};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::{Refusal, error};
 
 /// The change that one edit makes to an object.
@@ -124,7 +124,7 @@ impl Plan {
         self.replaced
             .extend(held.entries.iter().filter(|entry| entry.tag == tag).map(|entry| entry.dot));
         self.added.push((tag, (Bytes::new(), held.expiry_payload())));
-        if planted(ExtraBug::ExpireRewritesParts) {
+        if planted(Bug::ExpireRewritesParts) {
             self.replaced = held.dots().collect();
             self.added.extend(
                 held.values().map(|entry| (entry.tag, (entry.path.clone(), entry.payload.clone()))),
@@ -154,40 +154,30 @@ impl Plan {
         let after = i64::try_from(before.wrapping_add(by.into())).ok();
         self.result = after.ok_or(Fault::from(Rejection::Overflow))?;
 
-        let part = match (leader.supports_runs, field) {
-            (true, None) => Part::Runs,
-            (true, Some(_)) => Part::FieldRuns,
-            (false, None) => Part::Share,
-            (false, Some(_)) => Part::FieldShare,
-        };
+        let part = if field.is_some() { Part::FieldRuns } else { Part::Runs };
         let is_own = |entry: &&Entry| entry.dot.actor.tag() == actor.tag();
         let mut own: Vec<&Entry> = of_parts(entries, [part]).filter(is_own).collect();
-        if planted(ExtraBug::CounterTakesAllShares) {
+        if planted(Bug::CounterTakesAllShares) {
             own = of_parts(entries, [part]).collect();
         }
         self.continued = own.iter().map(|entry| entry.dot).collect();
         let is_restarted = own.iter().any(|entry| entry.dot.actor != actor);
         sometimes!("a counter went on from the share of an earlier actor", is_restarted);
         let mut taken = 0;
-        if planted(ExtraBug::CounterTakesAllShares) {
+        if planted(Bug::CounterTakesAllShares) {
             taken = sum(&own).unwrap_or(0);
             own.clear();
         }
-        if planted(ExtraBug::RestartForgetsShare) && is_restarted {
+        if planted(Bug::RestartForgetsShare) && is_restarted {
             own.clear();
         }
-        let share = if leader.supports_runs {
-            let (mut runs, resets) = (Runs::of(own.into_iter()), of_parts(entries, [Part::Reset]));
-            let resets = Runs::of(resets);
-            if let Some(dot) = leader.fold_point {
-                runs.fold_into(dot, &resets);
-            }
-            runs.add(leader.next, taken + i128::from(by), &resets);
-            runs.encode()
-        } else {
-            Share::after(&own, actor, by).encode()
-        };
-        self.added.push((part.tag(), (name, share)));
+        let mut runs = Runs::of(own.into_iter());
+        let resets = Runs::of(of_parts(entries, [Part::Reset]));
+        if let Some(dot) = leader.fold_point {
+            runs.fold_into(dot, &resets);
+        }
+        runs.add(leader.next, taken + i128::from(by), &resets);
+        self.added.push((part.tag(), (name, runs.encode())));
         self.is_increment = true;
         Ok(())
     }
@@ -199,7 +189,7 @@ impl Plan {
         distinct.extend(pairs.iter().cloned());
         for (name, value) in distinct {
             match named.get(&name[..]) {
-                Some(_) if planted(ExtraBug::AddKeepsOldDot) && kind == Kind::Set => continue,
+                Some(_) if planted(Bug::AddKeepsOldDot) && kind == Kind::Set => continue,
                 Some(entries) => self.replace(entries),
                 None => self.result += 1,
             }

@@ -13,13 +13,12 @@ use super::draft::{Draft, Leader, mint_parts};
 use crate::api::collection::{Kind, encode_members};
 use crate::api::convergent::Edit;
 use crate::api::convergent::chunks::{chunk_key, chunk_of, members_in, number_at, with_members};
-use crate::api::convergent::entries::merged;
+use crate::api::convergent::entries::{Part, Share, merged};
 use crate::api::convergent::runs::fold_point;
 use crate::api::convergent::spans::{Spans, is_split};
 use crate::api::{ConvergentWrite, Expiry, Fault, OnlyIf, Rejection};
-use crate::causality::{Actor, NodeId, NodeTag, Object, Overwrite, PartitionClock, merge};
+use crate::causality::{Actor, Entry, NodeId, NodeTag, Object, Overwrite, PartitionClock, merge};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX};
 use crate::redis::Refusal;
 use crate::shard::protocol::ReplicaItem;
 use crate::shard::replica::partition::State;
@@ -29,7 +28,6 @@ use crate::time::Hlc;
 
 struct Replica {
     actor: Actor,
-    is_upgraded: bool,
     /// Whether the other replicas have reported all their resets to it.
     is_stable: bool,
     partition: Partition,
@@ -53,7 +51,6 @@ impl Replica {
         partition.open(Some(actor));
         Self {
             actor,
-            is_upgraded: true,
             is_stable: false,
             partition,
             stored: Object::default(),
@@ -71,15 +68,12 @@ impl Replica {
     fn write(&mut self, edit: Edit, time: usize) -> Result<i64, Fault> {
         let write = ConvergentWrite { key: Key::plain("k"), edit, bytes_max: u64::MAX };
         let (next, unix_ms) = (self.partition.peek_dot(), time as u64);
-        let (is_upgraded, overwrite) = (self.is_upgraded, Overwrite::AllValues);
         let leader = Leader {
             next,
             hlc: Hlc(unix_ms),
             unix_ms,
-            supports_runs: is_upgraded,
-            supports_chunks: is_upgraded,
             fold_point: self.stored.entries.iter().find_map(fold_point).filter(|_| self.is_stable),
-            overwrite,
+            overwrite: Overwrite::AllValues,
         };
         let (head, mut chunks) = (self.object(), Chunks::default());
         if let Some(bytes) = self.head_bytes_max {
@@ -97,6 +91,18 @@ impl Replica {
         let WriteEffect::Change(record) = minted.effect else { panic!("a new write is stored") };
         self.stored = record.object;
         Ok(result)
+    }
+
+    /// Adds 1 to a counter that is one [`Part::Share`], a form that only stored data has.
+    fn increment_plain_share(&mut self) {
+        let key = Key::plain("k");
+        let share = Share::after(&self.stored.entries.iter().collect::<Vec<_>>(), self.actor, 1);
+        let (before, dot) = (self.object(), self.partition.next_dot());
+        let entry =
+            Entry { tag: Part::Share.tag(), ..Entry::register(dot, Hlc(0), share.encode()) };
+        let after = Object { entries: vec![entry], ..before.clone() };
+        self.stored =
+            self.partition.led_record(key, &before, after, [dot].into_iter().collect()).object;
     }
 
     fn object(&self) -> Object {
@@ -204,16 +210,14 @@ fn replicas_show_what_the_operations_that_they_know_add_up_to() {
     let (mut random, rounds) = crate::fuzz::start(900, 20_000);
     for round in 0..rounds {
         let kind = [Kind::String, Kind::Set, Kind::Hash][round % 3];
-        let is_upgraded = round % 4 > 0;
         let head_bytes_max = [None, None, Some(0), Some(70)][round % 4];
-        let mut replicas =
-            [1, 2, 3].map(|node| Replica { is_upgraded, head_bytes_max, ..Replica::new(node) });
+        let mut replicas = [1, 2, 3].map(|node| Replica { head_bytes_max, ..Replica::new(node) });
         let (mut operations, mut messages) = (Vec::<Operation>::new(), Vec::new());
         for time in 1..60 {
             let replica = &mut replicas[random.random_range(0..3)];
             let (name, by) = (random.random_range(0..3).to_string(), random.random_range(-9..9));
             let value = if kind == Kind::Hash { time.to_string() } else { String::new() };
-            let edit = match (random.random_range(0..if is_upgraded { 15 } else { 12 }), kind) {
+            let edit = match (random.random_range(0..15), kind) {
                 (0, _) => {
                     replica.restart();
                     replica.sweep();
@@ -266,12 +270,16 @@ fn a_node_that_lost_data_neither_drops_nor_repeats_its_later_share() {
 }
 
 #[test]
-fn a_reset_is_exact_after_an_upgrade_and_a_thousand_restarts() {
-    let (mut busy, mut other) =
-        (Replica { is_upgraded: false, is_stable: true, ..Replica::new(1) }, Replica::new(2));
+fn a_reset_is_exact_for_a_stored_share_without_runs_and_a_thousand_restarts() {
+    let mut busy = Replica { is_stable: true, ..Replica::new(1) };
+    let mut other = Replica::new(2);
     for time in 1..=1_000 {
-        assert_eq!(busy.write(Edit::Increment(1), time), Ok(time.try_into().unwrap()));
-        busy.is_upgraded = time > 5;
+        if time <= 5 {
+            busy.increment_plain_share();
+        } else {
+            assert_eq!(busy.write(Edit::Increment(1), time), Ok(time.try_into().unwrap()));
+        }
+        assert_eq!(busy.value().unwrap(), time.to_string());
         busy.restart();
     }
     assert!(busy.stored.entries.iter().map(|it| it.payload.len()).sum::<usize>() < 300);
@@ -339,20 +347,6 @@ fn concurrent_types_have_a_fixed_order_and_the_next_write_drops_the_hidden_one()
     assert_eq!(counter.value(), hash.value());
     assert_eq!(counter.write(Edit::Remove { kind: Kind::Hash, names: vec!["f".into()] }, 5), Ok(1));
     assert!(!merge(&counter.object(), &set.object()).has_value());
-}
-
-#[test]
-fn below_level_4_a_merge_may_pass_the_limit_on_members_and_then_only_growth_is_refused() {
-    let pairs = |count| (0..count).map(|it: usize| (it.to_string().into(), Bytes::new())).collect();
-    let whole = |count| Edit::Replace { kind: Kind::Set, pairs: pairs(count) };
-    let [mut full, mut other] = [1, 2].map(|it| Replica { is_upgraded: false, ..Replica::new(it) });
-    assert!(full.write(whole(CONVERGENT_RESTORED_ENTRIES_MAX + 1), 1).is_err());
-    full.write(whole(CONVERGENT_ENTRIES_MAX), 1).unwrap();
-    assert!(full.write(insertion(Kind::Set, "more", ""), 2).is_err());
-    other.write(insertion(Kind::Set, "more", ""), 2).unwrap();
-    full.receive(other.object());
-    assert_eq!(full.write(insertion(Kind::Set, "more", ""), 3), Ok(0));
-    assert_eq!(full.stored.entries.len(), CONVERGENT_ENTRIES_MAX + 1);
 }
 
 fn splitting(node: u32) -> Replica {

@@ -7,12 +7,12 @@
 use crate::api::{Attempt, BatchKind, Consistency, Op, Request, RequestId};
 use crate::causality::Object;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::view::Demand;
 
 /// Whether the acknowledgement of a write promises that no other attempt outlives a later delete.
 pub(crate) fn needs_marker(request: &Request) -> bool {
-    if planted(ExtraBug::RetryWithoutMarker) {
+    if planted(Bug::RetryWithoutMarker) {
         return false;
     }
     request.attempt == Attempt::Again

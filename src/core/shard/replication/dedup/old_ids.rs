@@ -6,11 +6,11 @@
 //!
 //! The replay of a logged batch is applied at any age, or the batch would stay half written.
 
-use crate::api::{Fault, FaultReason, RequestId};
+use crate::api::{Fault, RequestId, Subcode};
 use crate::causality::Object;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
 use crate::shard::replica::{FencedRequest, Record};
 use crate::time::Now;
@@ -43,7 +43,7 @@ pub(crate) fn store_gap(cx: &mut Context<'_>, id: PartitionId) {
 
 /// Whether this replica may have applied a write under an id that it does not know.
 pub(crate) fn is_too_old(cx: &Context<'_>, partition: PartitionId, id: RequestId) -> bool {
-    if planted(ExtraBug::ForgottenIdIsNew) {
+    if planted(Bug::ForgottenIdIsNew) {
         return false;
     }
     // Within a coordinator's failover, retry markers tell the attempts apart.
@@ -72,10 +72,10 @@ pub(crate) fn holds_attempt(held: &Object, id: RequestId, value: Option<&bytes::
 
 /// The reply of a replica that has applied nothing, and cannot rule out an earlier attempt.
 pub(crate) fn unknown(request_id: RequestId) -> Fault {
-    FaultReason::IdTooOld(request_id).into_fault()
+    Fault::OutcomeUnknown { request_id, detail: Subcode::IdTooOld.to_string() }
 }
 
 /// Whether a fault is that reply.
 pub(crate) fn is_unknown(fault: &Fault) -> bool {
-    matches!(FaultReason::of(fault), Some(FaultReason::IdTooOld(_)))
+    matches!(fault, Fault::OutcomeUnknown { detail, .. } if Subcode::IdTooOld.is_in(detail))
 }

@@ -11,7 +11,6 @@ use super::old_ids;
 use crate::api::deadline::Deadline;
 use crate::api::{Fault, Known, Op, Request, RequestId, Settled};
 use crate::causality::NodeId;
-use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::shard::calls::{

@@ -39,7 +39,7 @@ pub(crate) fn is_outdated(
     item: &ReplicaItem,
     held: &Object,
 ) -> bool {
-    let stamp = item.stamp.filter(|stamp| stamp.id.is_given() && !stamp.in_logged_batch());
+    let stamp = item.stamp.filter(|stamp| stamp.id.is_given() && !stamp.in_logged_batch);
     let written = stamp.and_then(|stamp| newest_attempt(&item.object, stamp.id));
     written.is_some_and(|written| may_lose(cx, partition, &item.key, held, written))
 }

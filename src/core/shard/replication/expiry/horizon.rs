@@ -8,7 +8,7 @@ use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::EXPIRY_CHECK_MS;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
 use crate::shard::replica::partition::dot_log::{ReplicaMask, bit};
 use crate::shard::replica::partition::expiry::{Horizon, idle_metadata, idle_since_ms};
@@ -94,7 +94,7 @@ fn await_writes(
     of_majorities.advance(clock, now, |answered| quorum.is_met(|node| has(answered, node)));
     of_all.advance(clock, now, |answered| holders.iter().all(|&node| has(answered, node)));
 
-    if !planted(ExtraBug::PurgeIgnoresSites) {
+    if !planted(Bug::PurgeIgnoresSites) {
         // The margin is for a leader with a slower clock.
         horizon.until_ms =
             due_ms.min(of_majorities.stable_ms.saturating_sub(Bound::ExpiredKeptMs.get() / 2));
@@ -118,7 +118,7 @@ fn await_writes(
 /// Whether a majority may hold a value that must expire with one of this object, and that has not
 /// arrived here.
 fn may_lack_losers(cx: &Context<'_>, partition: PartitionId, object: &Object) -> bool {
-    if planted(ExtraBug::PurgeForgetsLoser) {
+    if planted(Bug::PurgeForgetsLoser) {
         return false;
     }
     // Each of two replicas is in every majority.

@@ -8,7 +8,6 @@ use std::ops::Bound;
 use super::{DeliveryRate, Hint, Hints, RETRY_MS, parse};
 use crate::api::Cause;
 use crate::causality::{NodeId, Object};
-use crate::cluster::LayoutRingExt;
 use crate::cluster::ring::Stage;
 use crate::hash::{Key, Token};
 use crate::limits::WRITE_TIMEOUT_MS;

@@ -30,7 +30,6 @@ use serde::{Deserialize, Serialize};
 use super::serve::REPLICATED_BYTES_MAX;
 use crate::bounds::Bound;
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, reconcile};
-use crate::cluster::LayoutRingExt;
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{HINT_BYTES_DEFAULT, HINT_BYTES_MIN};
 use crate::marks::sometimes;
@@ -455,7 +454,8 @@ mod tests {
         let entry = Entry::register(dot, Hlc(seq), Bytes::from_static(payload.as_bytes()));
         let object = Object { entries: vec![entry], ctx: [dot].into_iter().collect() };
         let id = RequestId(request);
-        let stamp = Stamp { id, at_ms: 1, dot, print: 2, existed: false, owed: false };
+        let stamp =
+            Stamp { id, at_ms: 1, dot, fingerprint: 2, existed: false, in_logged_batch: false };
         let stamp = (request != 0).then_some(stamp);
         ReplicaItem { key: Key::plain("k"), object, dots: vec![dot], stamp }
     }
@@ -473,8 +473,8 @@ mod tests {
     #[test]
     fn a_hint_whose_stamps_had_one_flag_is_still_read() {
         let hint = Hint::of(item("v", 1, 8));
-        let Stamp { id, at_ms, dot, print, existed, .. } = hint.stamps[0];
-        let old = (1_u8, &hint.object, &hint.dots, vec![(id, at_ms, dot, print, existed)]);
+        let Stamp { id, at_ms, dot, fingerprint, existed, .. } = hint.stamps[0];
+        let old = (1_u8, &hint.object, &hint.dots, vec![(id, at_ms, dot, fingerprint, existed)]);
         let mut stored = hint.encode();
         stored.entries[0].payload = postcard::to_stdvec(&old).unwrap().into();
         assert_eq!(Hint::decode(&stored), Some(hint));

@@ -1,9 +1,9 @@
 //! Names the lock in the error of a read, scan or count that has waited for it in vain.
 //!
 //! To its coordinator, a replica that holds a read back is only silent. So the replica sends a
-//! notice with the lock's owner. Below feature level 6, notices stay within a node.
+//! notice with the lock's owner.
 
-use crate::api::{Capability, Fault};
+use crate::api::Fault;
 use crate::causality::NodeId;
 use crate::shard::calls::held::{Held, HeldRequest, LockNotice};
 use crate::shard::calls::{Context, OperationId};
@@ -24,7 +24,6 @@ pub(super) fn notify(cx: &mut Context<'_>, held: &mut Held) {
     if let HeldRequest::Read(read) = &held.request
         && let Some(call) = call_of(read)
         && let Some(owner) = held.waits.last().and_then(|wait| wait.owner(cx.partitions))
-        && (cx.view.is_me(held.from) || cx.view.supports(Capability::LockOwners))
     {
         let notice = OwnerMessage::Delays(owner, call).addressed_to(call.shard());
         cx.send_consensus(Seq(0), held.from, notice);

@@ -10,9 +10,7 @@
 //!   answers [`Nack::Locked`] when the write is durable, and acknowledges it when the key is free.
 //!
 //! A replica that has lost its disk still acknowledges writes, although it has lost its locks too.
-//! It treats every key as locked until it has recovered them. Below feature level 6 it does so only
-//! for `Bound::LostLocks`, and assumes that a transaction that relied on this replica has then
-//! locked all its keys, or will check them again (`features/spanning/commit.rs`).
+//! It treats every key as locked until it has recovered them.
 //!
 //! `acks.rs` is the side of the write's leader, and `recovery.rs` reads the ledger after a start.
 //! `preemption.rs` limits how long a write waits for a transaction that only reads.
@@ -32,7 +30,7 @@ use crate::causality::NodeId;
 use crate::hash::{Key, PartitionId};
 use crate::limits::{PRE_READ_TIMEOUT_MS, SCAN_TIMEOUT_MS};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::held::{Held, HeldRequest, Wait, Waits};
 use crate::shard::calls::{Context, refuse_message};
 use crate::shard::protocol::{CallId, Message, Nack, PageOf, Seq};
@@ -50,7 +48,7 @@ const INQUIRY_MS: u64 = 200;
 /// Whether a quorum read of these keys must wait at this replica.
 #[inline]
 pub(crate) fn delays_read(owned: &Partition, keys: Keys) -> bool {
-    if planted(ExtraBug::ReadPassesIntent) {
+    if planted(Bug::ReadPassesIntent) {
         return false;
     }
     owned.locks.cover(keys) && owned.may(Duty::ServeReads)
@@ -75,8 +73,8 @@ pub(crate) fn unless_locked(cx: &mut Context<'_>, from: NodeId, read: Message) -
 #[inline]
 pub(crate) fn wait_of_write(cx: &Context<'_>, partition: PartitionId, key: &Key) -> Option<Wait> {
     let owned = cx.partitions.owned(partition)?;
-    let may_lack_locks = owned.may_lack_locks(cx.now.mono);
-    if planted(ExtraBug::WritePassesIntent) {
+    let may_lack_locks = owned.may_lack_locks();
+    if planted(Bug::WritePassesIntent) {
         return None;
     }
     if owned.locks.is_empty() && !may_lack_locks
@@ -85,8 +83,6 @@ pub(crate) fn wait_of_write(cx: &Context<'_>, partition: PartitionId, key: &Key)
     {
         return None;
     }
-    let is_overdue = may_lack_locks && cx.now.mono >= owned.locks.unsure_until;
-    sometimes!("a write met a replica that had been without its locks for long", is_overdue);
     Wait::new(owned, Keys::At(key.token), !may_lack_locks)
 }
 
@@ -120,7 +116,7 @@ pub(crate) fn ack_later(
 pub(crate) fn release(cx: &mut Context<'_>) -> Vec<(NodeId, Message)> {
     let (now, mut reads) = (cx.now.mono, Vec::new());
     for mut held in mem::take(&mut cx.held.queue) {
-        let is_owned = held.advance(cx.partitions, now);
+        let is_owned = held.advance(cx.partitions);
         if !held.waits.is_empty()
             && held.preempts_at.take_if(|due| *due <= now).is_some()
             && let HeldRequest::Read(read) = &held.request

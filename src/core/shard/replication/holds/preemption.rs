@@ -3,11 +3,10 @@
 //! A write waits for such a transaction as for any other. But shortly before its deadline it has
 //! the leader of the log take the key away from the reader, which then tries again if it must.
 
-use crate::api::Capability;
 use crate::api::deadline::Deadline;
 use crate::api::transaction::Arrival;
 use crate::hash::{PartitionId, Token};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
 use crate::shard::calls::log_requests::submit_step;
 use crate::shard::protocol::Copies;
@@ -33,14 +32,12 @@ pub(crate) fn request(
     tokens: Vec<Token>,
     deadline: Deadline,
 ) {
-    if planted(ExtraBug::ReaderKeepsLock) {
+    if planted(Bug::ReaderKeepsLock) {
         return;
     }
-    if cx.view.supports(Capability::LockedReads) {
-        let nobody = cx.operations.open();
-        let (origin, left_ms) = (cx.origin_of(nobody, 0), deadline.left_ms(cx.now.mono));
-        let id = AttemptId { age: Arrival::FIRST, number: 0 };
-        let step = Step::new(id, Action::PreemptReaders(tokens));
-        submit_step(cx, origin, partition, left_ms, step, Copies::Any(1));
-    }
+    let nobody = cx.operations.open();
+    let (origin, left_ms) = (cx.origin_of(nobody, 0), deadline.left_ms(cx.now.mono));
+    let id = AttemptId { age: Arrival::FIRST, number: 0 };
+    let step = Step::new(id, Action::PreemptReaders(tokens));
+    submit_step(cx, origin, partition, left_ms, step, Copies::Any(1));
 }

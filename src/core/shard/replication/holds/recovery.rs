@@ -1,7 +1,5 @@
 //! Finds the locks of a partition that a shard has just taken over. Quorum reads wait until then.
 
-use crate::api::Capability;
-use crate::bounds::Bound;
 use crate::causality::Object;
 use crate::hash::{PartitionId, Token};
 use crate::shard::calls::{Context, Reader};
@@ -9,19 +7,10 @@ use crate::shard::protocol::ledger::Ledger;
 use crate::shard::replica::Lookup;
 
 pub(crate) fn begin(cx: &mut Context<'_>, partition: PartitionId) {
-    let Some(owned) = cx
-        .partitions
-        .owned_mut(partition)
-        .filter(|_| cx.view.supports(Capability::SpanningTransactions))
-    else {
-        return;
-    };
+    let Some(owned) = cx.partitions.owned_mut(partition) else { return };
     owned.locks.is_unread = true;
     // No transaction has relied on a new owner.
-    if cx.view.serves(partition) {
-        owned.locks.unsure_until = cx.now.mono.plus_ms(Bound::LostLocks.get());
-        owned.locks.stays_unsure = cx.view.supports(Capability::UntimedLockRecovery);
-    }
+    owned.locks.may_be_relied_on = cx.view.serves(partition);
     read_ledger(cx, partition);
 }
 

@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 
 use super::Completed;
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Fault, Request};
+use crate::api::{Fault, Request};
 use crate::causality::{Dot, Dots, NodeId, NodeTag, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Collector, Context, Patience, Remedy, order};
 use crate::shard::protocol::confirm::{Body, Confirmation, PackedVersions, Versions, absence};
 use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Seq, ShardId, Ticket};
@@ -72,11 +72,7 @@ impl SharedReads {
         let origin = Origin::Client(ticket);
         let partition = cx.partition_for(origin, super::key_of(&request))?;
         let replicas = cx.view.replicas(partition);
-        if replicas.len() == 1
-            || request.context
-            || request.session.is_some()
-            || !cx.view.supports(Capability::SharedReads)
-        {
+        if replicas.len() == 1 || request.context || request.session.is_some() {
             let place = KeyPlacement { partition, replica_set: ReplicaSet::new(replicas) };
             return super::begin_at(cx, origin, &place, &request, None);
         }
@@ -112,12 +108,7 @@ impl SharedReads {
         }
         for ((_, shard), (node, reads)) in batches {
             let keys = reads.iter().map(|(read, object, _)| (read.key(), read.versions(object)));
-            let body = if cx.view.supports(Capability::PackedVersions) {
-                Body::AskPacked(ShardId(shard), PackedVersions::of(keys))
-            } else {
-                let versions = keys.map(|(key, dots)| Versions(key.clone(), dots));
-                Body::Ask(ShardId(shard), versions.collect())
-            };
+            let body = Body::Ask(ShardId(shard), PackedVersions::of(keys));
             let id = cx.operations.open();
             let call = cx.operations.call(id, 0);
             cx.send(Seq(0), node, Message::Confirm(Box::new(Confirmation { call, body })));
@@ -136,8 +127,7 @@ impl SharedReads {
         Confirmation { call, body }: Confirmation,
     ) {
         let (agreed, shards) = match body {
-            Body::Ask(_, keys) => return answer(cx, from, call, keys.into_iter()),
-            Body::AskPacked(_, keys) => return answer(cx, from, call, keys.iter()),
+            Body::Ask(_, keys) => return answer(cx, from, call, &keys),
             Body::Answer(agreed, shards) => (agreed, shards),
         };
         self.shards.insert(from.tag(), shards.max(1));
@@ -147,7 +137,7 @@ impl SharedReads {
         let counts = batch.peer[0].node == from && batch.ring_epoch == cx.view.ring_epoch();
         for (index, (read, object, depends_on)) in batch.reads.into_iter().enumerate() {
             let mut is_confirmed = counts && agreed.get(index) == Some(&true);
-            if planted(ExtraBug::SharedReadNotConfirmed) {
+            if planted(Bug::SharedReadNotConfirmed) {
                 is_confirmed = true;
             }
             if is_confirmed {
@@ -244,7 +234,7 @@ impl Read {
     }
 }
 
-fn answer(cx: &mut Context<'_>, from: NodeId, call: CallId, keys: impl Iterator<Item = Versions>) {
+fn answer(cx: &mut Context<'_>, from: NodeId, call: CallId, keys: &PackedVersions) {
     let (partitions, mut newest) = (cx.view.layout().map_or(1, |layout| layout.partitions), Seq(0));
     let agrees = |Versions(key, dots)| {
         let found = compare(cx, key.token.partition(partitions), &key, &dots);
@@ -252,7 +242,7 @@ fn answer(cx: &mut Context<'_>, from: NodeId, call: CallId, keys: impl Iterator<
         newest = newest.max(depends_on);
         is_same
     };
-    let body = Body::Answer(keys.map(agrees).collect(), cx.partitions.shards());
+    let body = Body::Answer(keys.iter().map(agrees).collect(), cx.partitions.shards());
     cx.send(newest, from, Message::Confirm(Box::new(Confirmation { call, body })));
 }
 

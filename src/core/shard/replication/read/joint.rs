@@ -3,7 +3,7 @@
 //! read may use the other one.
 
 use super::{ReadOp, is_usable_or_repaired};
-use crate::api::{Capability, Cause};
+use crate::api::Cause;
 use crate::causality::Object;
 use crate::marks::sometimes;
 use crate::shard::calls::{CallState, Collector, Context, Next, Patience, Responder, order};
@@ -30,15 +30,12 @@ impl Confirming {
 }
 
 impl ReadOp {
-    /// Discards all answers and starts again, unless the replica set is still the same. It also
-    /// starts again after an upgrade from level 3 or below, because its answers ignored open votes.
+    /// Discards all answers and starts again, unless the replica set is still the same.
     pub(crate) fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let now = cx.view.replica_set(self.place.partition).unwrap_or(self.place.replica_set);
-        let is_upgraded = self.ignores_votes && cx.view.supports(Capability::SettledRequests);
-        if now.is_same(&self.place.replica_set) && self.confirming.is_none() && !is_upgraded {
+        if now.is_same(&self.place.replica_set) && self.confirming.is_none() {
             return Some(self);
         }
-        self.ignores_votes &= !is_upgraded;
         sometimes!("a read in flight started again with other replicas");
         self.place.replica_set = now;
         self.durable_on = super::durable_on(cx.view, self.consistency, &now);

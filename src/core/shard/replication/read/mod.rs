@@ -30,11 +30,11 @@ use crate::api::collection::Kind;
 use crate::api::convergent::entries;
 use crate::api::deadline::Deadline;
 use crate::api::shown::shown_at;
-use crate::api::{Capability, Fault, Read, Reply, Request, RequestId, Variation};
+use crate::api::{Fault, Read, Reply, Request, RequestId, Variation};
 use crate::causality::{NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::collector::CallState::Answered;
 use crate::shard::calls::{
     CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Remedy,
@@ -77,8 +77,6 @@ pub(crate) struct ReadOp {
     was_locked: bool,
     /// Whether it only finds out if a write at `available` would have a majority.
     is_probe: bool,
-    /// Whether the feature level kept it from asking the replicas to wait for their open votes.
-    ignores_votes: bool,
     /// The result of a strict read, until it is durable in the second replica set of a change.
     confirming: Option<Box<joint::Confirming>>,
     /// For a read before a write, that write; `None` for a client read.
@@ -202,9 +200,7 @@ fn begin_avoiding(
         has_substitutes: false,
         has_other_holders: cx.view.holders(place.partition).len() > place.replica_set.len(),
         was_locked,
-        is_probe: request.variation == Some(Variation::BeforeWrite)
-            && cx.view.supports(Capability::UntimedLockRecovery),
-        ignores_votes: !cx.view.supports(Capability::SettledRequests),
+        is_probe: request.variation == Some(Variation::BeforeWrite),
         confirming: None,
         pending_write,
         session,
@@ -405,7 +401,7 @@ impl ReadOp {
             }
         }
         let node = self.replicas[request_index].node;
-        let write = self.pending_write.as_ref().and_then(|write| write.id(cx.view, node));
+        let write = self.pending_write.as_ref().and_then(|write| write.id(node));
         let message = Message::Read {
             call: cx.operations.call(self.id, request_index),
             partition,
@@ -415,7 +411,7 @@ impl ReadOp {
             session: self.session.clone(),
             write: write.or(is_probe.then_some(RequestId(0))),
         };
-        cx.send(Seq(0), node, cx.view.settled_if(is_settled, message));
+        cx.send(Seq(0), node, message.settled_if(is_settled));
     }
 
     /// Resolves a quorum of answers: replies if they agree, and otherwise merges and repairs.
@@ -491,7 +487,7 @@ impl ReadOp {
     /// Whether an answer has members of a convergent set or hash.
     fn has_members(&self) -> bool {
         let objects = self.replicas.answers().filter_map(object);
-        if planted(ExtraBug::MemberShownBeforeRepair) {
+        if planted(Bug::MemberShownBeforeRepair) {
             return false;
         }
         objects

@@ -10,7 +10,6 @@ use std::ops::Range;
 use super::survey::{Question, Survey};
 use crate::api::Reply;
 use crate::api::deadline::Deadline;
-use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, Stragglers};
 use crate::shard::protocol::{Origin, Seq};
 use crate::time::Mono;
@@ -62,6 +61,5 @@ impl OccupancyOp {
 }
 
 fn listing(partitions: impl Iterator<Item = u32>) -> Reply {
-    let numbers = partitions.map(|number| Value::Integer(number.into()));
-    Evaluated::of(Value::Array(numbers.collect())).into_reply()
+    Reply::Occupied(partitions.collect())
 }

@@ -5,10 +5,10 @@
 //! again as an ordinary one.
 
 use super::{Answer, ReadOp, is_unknown};
-use crate::api::{Capability, Request, Variation};
+use crate::api::{Request, Variation};
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{CallState, Context, Next, order};
 use crate::shard::replication::serve::OUTLINE_ONLY;
 use crate::shard::view::ShardView;
@@ -18,7 +18,6 @@ use crate::shard::view::ShardView;
 pub(super) fn wanted_bytes(view: &ShardView, request: &Request) -> u32 {
     let suffices =
         matches!(request.variation, Some(Variation::WithoutValues | Variation::BeforeWrite))
-            && view.supports(Capability::OutlineReads)
             && !request.op.bucket().is_some_and(|bucket| view.is_convergent(bucket));
     if suffices { OUTLINE_ONLY } else { u32::MAX }
 }
@@ -29,7 +28,7 @@ impl ReadOp {
         let must_copy =
             self.consistency.is_strict && cx.view.joint_replicas(self.place.partition).is_some();
         let mut agreed = self.first_object().filter(|&first| self.agrees(first));
-        if planted(ExtraBug::OutlinesNotCompared) {
+        if planted(Bug::OutlinesNotCompared) {
             agreed = self.first_object();
         }
         if let Some(first) = agreed

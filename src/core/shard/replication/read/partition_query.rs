@@ -37,7 +37,7 @@ impl<A> PartitionQuery<A> {
         let Some(index) = self.replicas.call_next(cx.now.mono) else { return false };
         let node = self.replicas[index].node;
         let is_settled = super::must_settle(self.demand, self.quorum(cx.view));
-        cx.send(Seq(0), node, cx.view.settled_if(is_settled, message));
+        cx.send(Seq(0), node, message.settled_if(is_settled));
         self.replicas.wait(cx, Patience::Page(node));
         true
     }

@@ -3,19 +3,17 @@
 //! A survey is the first stage of a count, of a scan of a sparse bucket, and of VERIFY. It asks
 //! enough nodes for every partition to have a quorum among them. It never fails or retries: a
 //! partition that lacks a quorum of reports, because a replica is silent, rebuilding or in doubt,
-//! is left to its operation, which asks about it separately. Below feature level 5, every partition
-//! is asked about separately.
+//! is left to its operation, which asks about it separately.
 
 use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::api::Capability;
 use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{
     CallState, Collector, Context, Event, OperationId, Patience, Responder, Stragglers, Work,
 };
@@ -57,7 +55,7 @@ impl Survey {
     ) -> Option<Self> {
         let is_useful =
             question.partitions.len() >= PARTITIONS_MIN || question.subject == Subject::Cutoff;
-        if !cx.view.supports(Capability::Surveys) || !is_useful {
+        if !cx.view.has_layout() || !is_useful {
             return None;
         }
         let nodes = question.nodes(cx.view, &Stragglers::known(cx))?;
@@ -127,7 +125,7 @@ impl Survey {
     /// The partitions in which a scan of a quorum would have found nothing, in order.
     pub(crate) fn empty_partitions(&self, view: &ShardView) -> Vec<u32> {
         let is_empty = |reports: SmallVec<[&Report; 3]>| {
-            if planted(ExtraBug::ScanTrustsEmptyReplica)
+            if planted(Bug::ScanTrustsEmptyReplica)
                 && reports.iter().any(|report| report.is_empty())
             {
                 return true;

@@ -10,11 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::lagging::Comparisons;
 use super::missed_writes::{MissedWrites, is_in_minority};
 use super::{ConsensusLogs, RETRY_MS, Ring};
-use crate::api::Capability;
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::cluster::ring::Lag;
 use crate::hash::PartitionId;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, order};
 use crate::shard::protocol::{Message, RingMessage, Seq};
 use crate::shard::replica::Duty;
@@ -139,8 +138,7 @@ impl Ring {
             log.goals.entry(from).or_insert((theirs.log_position(), cx.now.mono));
         }
         log.missed.on_clock(from, owned.clock(), theirs);
-        let has_news = cx.view.supports(Capability::LaggingReplicas)
-            && log.comparisons.on_clock(cx, from, owned.clock(), theirs);
+        let has_news = log.comparisons.on_clock(cx, from, owned.clock(), theirs);
         if has_news || !log.is_finished() {
             self.touch();
         }
@@ -152,10 +150,10 @@ impl Ring {
         consensus: &dyn ConsensusLogs,
     ) {
         let (state, view, now) = (&mut self.catch_ups, cx.view, cx.now.mono);
-        if planted(ExtraBug::SettledWhileBehind) {
+        if planted(Bug::SettledWhileBehind) {
             return;
         }
-        if !view.supports(Capability::RingReports) {
+        if !view.has_layout() {
             return;
         }
         state.logs.retain(|&id, _| cx.partitions.able_to(Duty::BeSource, id).is_some());

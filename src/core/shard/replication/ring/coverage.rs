@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use super::RETRY_MS;
 use crate::causality::{NodeId, PartitionClock};
-use crate::cluster::{Layout, LayoutRingExt};
+use crate::cluster::Layout;
 use crate::marks::sometimes;
 use crate::shard::view::Quorum;
 use crate::time::Mono;

@@ -10,11 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Ring;
 use super::coverage::{Coverage, OwnerClock};
-use crate::api::Capability;
 use crate::causality::{Actor, NodeId};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Message, RingMessage, Seq};
 use crate::shard::replica::{Duty, Partition};
@@ -114,9 +113,8 @@ pub(super) fn ask_for_clocks(cx: &mut Context<'_>, partition: PartitionId, nodes
 pub(super) fn on_ask_clock(cx: &mut Context<'_>, from: NodeId, partition: PartitionId) {
     if let Some(owned) = cx.partitions.able_to(Duty::BeSource, partition) {
         let (clock, depends_on) = (owned.clock().clone(), owned.newest());
-        let mut is_full =
-            !cx.may(Duty::TakeHandover) && cx.view.supports(Capability::HandoverSkipsFullOwners);
-        if planted(ExtraBug::JoinWaitsForFullOwners) {
+        let mut is_full = !cx.may(Duty::TakeHandover);
+        if planted(Bug::JoinWaitsForFullOwners) {
             is_full = false;
         }
         cx.send(depends_on, from, Message::Ring(RingMessage::Clock { partition, clock, is_full }));

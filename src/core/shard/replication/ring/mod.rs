@@ -16,9 +16,7 @@ mod sessions;
 pub(crate) mod transfer;
 
 use super::{AntiEntropy, BatchLocks, Hints, Ownership};
-use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::LayoutRingExt;
 use crate::cluster::ring::{Obstacle, ShardReport};
 use crate::hash::PartitionId;
 use crate::shard::calls::{Context, Reader};
@@ -188,7 +186,6 @@ impl Ring {
         };
         let report = ShardReport {
             shard: cx.id.0,
-            is_unchecked: !cx.view.supports(Capability::RingReports),
             epoch: layout.ring_epoch(),
             pending: count(cx.partitions.iter().filter(is_pending).count()),
             obstacle,

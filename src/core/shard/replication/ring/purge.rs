@@ -26,7 +26,7 @@ use super::coverage::{Coverage, OwnerClock};
 use super::handover::ASKED_MAX;
 use super::{Ring, handover};
 use crate::api::CHUNK_BUCKET;
-use crate::causality::{ActorExt, Dot, NodeId, Object, PartitionClock, fill};
+use crate::causality::{Dot, NodeId, Object, PartitionClock, fill};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;

@@ -15,15 +15,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{RETRY_MS, Ring};
-use crate::api::Capability;
 use crate::causality::{NodeId, Object};
 use crate::cluster::ring::meets_every_majority;
-use crate::cluster::{LayoutRingExt, LayoutSitesExt};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PAGE_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::ordering::{CollectMap, OrderBy};
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Work};
 use crate::shard::protocol::{
     Cursor, Message, REFUSED_BUCKET, Recovered, Requests, RequestsPage, RingMessage, Seq, Stamp,
@@ -117,11 +115,9 @@ impl Ring {
         sources: &[NodeId],
     ) {
         self.touch();
-        if cx.view.supports(Capability::BulkTransfers) {
-            let sources = sources.iter().map(|&node| (node, None)).collect_map();
-            self.transfers.fetching.insert(id, Fetch { sources, asked: cx.now.mono });
-            self.ask_for_requests(cx, id);
-        }
+        let sources = sources.iter().map(|&node| (node, None)).collect_map();
+        self.transfers.fetching.insert(id, Fetch { sources, asked: cx.now.mono });
+        self.ask_for_requests(cx, id);
     }
 
     /// Forgets the transfers of the last ring epoch, and deletes their marks.
@@ -263,7 +259,7 @@ pub(crate) fn sources(cx: &Context<'_>, id: PartitionId) -> Option<Vec<NodeId>> 
     let first = usize::from(id.0).checked_rem(sources.len())?;
     sources.rotate_left(first);
     sources.order_by_key(|&node| !cx.view.is_near(node));
-    if planted(ExtraBug::CopyIgnoresSites) {
+    if planted(Bug::CopyIgnoresSites) {
         sources.order_by_key(|&node| cx.view.is_near(node));
         sources.truncate(needed);
         return (sources.len() >= needed).then_some(sources);

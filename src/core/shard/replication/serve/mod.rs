@@ -14,8 +14,8 @@ use super::batch::log::is_log_of_deletes;
 use super::dedup::{old_ids, outdated};
 use super::{anti_entropy, batch, holds, undo};
 use crate::api::convergent::runs::has_runs;
-use crate::api::{CHUNK_BUCKET, Capability, Cause};
-use crate::causality::{Actor, ActorExt, Dot, Entry, NodeId, Object, PartitionClock};
+use crate::api::{CHUNK_BUCKET, Cause};
+use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -162,8 +162,7 @@ pub(crate) fn absorb(
         return absorb_chunk(cx, partition, stored, item);
     }
     let is_of_tree = |stored: &&Object| {
-        (item.key.bucket == PAGE_BUCKET || has_head(stored) || has_head(&item.object))
-            && cx.view.supports(Capability::SurvivorReconciliation)
+        item.key.bucket == PAGE_BUCKET || has_head(stored) || has_head(&item.object)
     };
     let Some(former) = stored.as_ref().filter(is_of_tree).cloned() else {
         return absorb_in_order(cx, partition, stored, item);
@@ -216,7 +215,7 @@ pub(crate) fn absorb_in_order(
 /// replica may have replaced the earlier attempt before anybody knew of a retry.
 fn repeated_request(cx: &Context<'_>, partition: PartitionId, item: &ReplicaItem) -> Option<Actor> {
     let stamp = item.stamp.filter(|_| item.object.ctx.has_retry_markers())?;
-    let earlier = cx.requests.stamp(item.key.token, stamp.id, stamp.fingerprint())?;
+    let earlier = cx.requests.stamp(item.key.token, stamp.id, stamp.fingerprint)?;
     let clock = cx.partitions.able_to(Duty::ServeReads, partition)?.clock();
     let entry = item
         .object
@@ -275,10 +274,7 @@ pub(crate) fn session_clocks(
     match (session, cx.partitions.owned(partition)) {
         (Some(seen), Some(owned)) => {
             let (mut witness, depends_on) = owned.witness(key, seen);
-            // Older coordinators would wait for the epoch as for an event.
-            if cx.view.supports(Capability::SessionEpochs) {
-                witness.unsettled.add_ring_epoch(cx.view.ring_epoch());
-            }
+            witness.unsettled.add_ring_epoch(cx.view.ring_epoch());
             (Some(Box::new(witness)), depends_on)
         }
         _ => (None, Seq(0)),
@@ -294,15 +290,14 @@ pub(crate) fn read_for_quorum(
     key: &Key,
     full_up_to: u32,
 ) -> Local {
-    let needs_round = full_up_to == 0
-        && cx.view.supports(Capability::NamedRounds)
-        && cx.table.plain_event(key).is_some_and(|dot| dot.actor.is_log());
+    let needs_round =
+        full_up_to == 0 && cx.table.plain_event(key).is_some_and(|dot| dot.actor.is_log());
     if !needs_round {
         return read_local(cx, partition, key, full_up_to, true);
     }
     let mut local = read_local(cx, partition, key, u32::MAX, true);
     if let Local::Answer(ReadAnswer::Object(object), _) = &mut local {
-        object.entries.iter_mut().for_each(|entry| entry.shorten(true));
+        object.entries.iter_mut().for_each(Entry::shorten);
     }
     local
 }
@@ -360,10 +355,7 @@ pub(crate) fn read_local(
     }
     if full_up_to == 0 || full_up_to == OUTLINE_ONLY && stored.outline_suffices() {
         owned.index_if_plain(cx.table, key, &stored);
-        stored
-            .entries
-            .iter_mut()
-            .for_each(|entry| entry.shorten(cx.view.supports(Capability::NamedRounds)));
+        stored.entries.iter_mut().for_each(Entry::shorten);
     }
     let bytes: usize = stored.entries.iter().map(Entry::bytes).sum();
     let fits = u32::try_from(bytes).is_ok_and(|bytes| bytes <= full_up_to);

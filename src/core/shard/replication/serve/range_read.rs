@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use crate::api::Scan;
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Scan};
 use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
@@ -334,7 +334,6 @@ impl Page {
             // The index also shows versions that are not durable yet.
             self.depends_on = cx.partitions.owned(self.partition).expect("it stays owned").newest();
         }
-        let has_rounds = cx.view.supports(Capability::NamedRounds);
         if self.items.is_empty() && !found.is_empty() {
             let is_dense = 2 * found.len() > self.examined && self.walk.position().is_some();
             self.items.reserve(if is_dense { self.limit } else { found.len() });
@@ -361,7 +360,7 @@ impl Page {
                 self.bytes += bytes;
                 continue;
             }
-            let object = self.filter.prepare(owned, key.token, stored, has_rounds);
+            let object = self.filter.prepare(owned, key.token, stored);
             let payloads: usize = object.entries.iter().map(Entry::bytes).sum();
             let context = object.ctx.len() * CONTEXT_ENTRY_BYTES;
             self.bytes += KEY_OVERHEAD_BYTES + key.bytes.len() + payloads + context;
@@ -406,7 +405,7 @@ impl Filter {
 
     /// Prepares an object for sending. It is filled, except in a comparison, whose receiver has the
     /// clock.
-    fn prepare(&self, owned: &Partition, token: Token, stored: Object, has_rounds: bool) -> Object {
+    fn prepare(&self, owned: &Partition, token: Token, stored: Object) -> Object {
         let is_listed = self.compares() && (!self.scan.values || self.digests);
         let mut object = if is_listed { stored } else { owned.fill_context(token, stored) };
         if self.of == PageOf::Remains && owned.has_lost_context(token) {
@@ -415,10 +414,8 @@ impl Filter {
         if self.digests {
             object.entries.iter_mut().for_each(replace_value_by_digest);
         } else if !self.needs_values(&object) {
-            object
-                .entries
-                .iter_mut()
-                .for_each(|entry| entry.shorten(has_rounds && !self.compares()));
+            let shorten = if self.compares() { Entry::leave_out_value } else { Entry::shorten };
+            object.entries.iter_mut().for_each(shorten);
         }
         object
     }
@@ -431,7 +428,7 @@ pub(crate) fn full_page(bucket: BucketId, cursor: Token, values: bool) -> Scan {
 }
 
 /// Replaces the value of an entry by a digest of that value, its type and its timestamp.
-pub(crate) fn replace_value_by_digest(entry: &mut Entry) {
+fn replace_value_by_digest(entry: &mut Entry) {
     let mut digest = Fingerprint::default();
     for part in [&entry.hlc.0.to_le_bytes()[..], &[entry.tag], &entry.path, &entry.payload] {
         digest.add(part);

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Op, Reply, Request, WriteContext, Written};
+use crate::api::{Op, Reply, Request, WriteContext, Written};
 use crate::causality::{Actor, Dot};
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Late, Origin, byte};
@@ -28,8 +28,7 @@ pub(super) fn answer_delete(
         && !is_in_index(cx.table, key.token)
         && !owned.has_open_round(key.token)
         && cx.view.joint_replicas(place.partition).is_none()
-        && !cx.view.is_convergent(key.bucket)
-        && cx.view.supports(Capability::AbsentDeletes);
+        && !cx.view.is_convergent(key.bucket);
     if is_read {
         let deadline = Deadline::after(cx.now.mono, request.left_ms);
         cx.answer_by(origin, owned.newest(), reply(1, Bytes::new()), deadline, Late::TimedOut);

@@ -16,14 +16,14 @@ use crate::api::convergent::chunks::{chunk_key, chunk_of, chunk_token, members_i
 use crate::api::convergent::entries::{merged, shown_kind};
 use crate::api::convergent::runs::fold_point;
 use crate::api::convergent::spans::is_split;
+use crate::api::internal::BlockWritten;
 use crate::api::{
-    Attempt, Capability, ConvergentWrite, Fault, Rejection, Reply, Request, RequestId, Subcode,
+    Attempt, ConvergentWrite, Fault, Rejection, Reply, Request, RequestId, Subcode, WriteResult,
 };
 use crate::causality::{Dot, Entry, Object, Overwrite};
 use crate::hash::{Key, PartitionId};
-use crate::legacy::BlockWritten;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Waiting};
 use crate::shard::protocol::{ReplicaItem, Stamp};
@@ -109,7 +109,7 @@ fn commit_with_chunks(
 
 /// Whether a request is a convergent write of which another replica may have led an attempt.
 pub(crate) fn is_retry(request: &Request) -> bool {
-    if planted(ExtraBug::ConvergentRetryNotFenced) {
+    if planted(Bug::ConvergentRetryNotFenced) {
         return false;
     }
     request.attempt == Attempt::Again
@@ -179,8 +179,6 @@ fn commit(
     (Versions { object, depends_on }, chunks): (Versions, Chunks),
 ) -> Result<(), Fault> {
     let (hlc, unix_ms) = (cx.timestamp(), cx.now.unix_ms);
-    let supports_runs = cx.view.supports(Capability::CounterRuns);
-    let supports_chunks = cx.view.supports(Capability::ConvergentChunks);
     if object.expiries().next().is_some() || write.edit.has_ttl() {
         cx.require_trusted_clock()?;
     }
@@ -196,10 +194,10 @@ fn commit(
         extras.items = repeated_chunks(owned, &key, stamp, chunks)?;
         (result, owned.repeat_parts(key, object, stamp), Vec::new())
     } else {
-        let overwrite = if keeps_losers { Overwrite::None } else { cx.view.overwrite(&key) };
+        let overwrite =
+            if keeps_losers { Overwrite::None } else { Overwrite::of_plain_write(&key) };
         let next = owned.peek_dot();
-        let leader =
-            Leader { next, hlc, unix_ms, supports_runs, supports_chunks, fold_point, overwrite };
+        let leader = Leader { next, hlc, unix_ms, fold_point, overwrite };
         let draft = match Draft::new(write, &object, &chunks, leader) {
             Ok(draft) if draft.result() == 0 && matches!(write.edit, Edit::Expire(..)) => {
                 let existed = draft.object.has_value();
@@ -230,13 +228,13 @@ fn commit(
     let count = matches!(write.edit, Edit::Increment(_)).then(|| result.to_string().into());
     let of_chunks = extras.records.iter().filter_map(|record| record.dots.last().copied());
     let events: Vec<_> = of_chunks.chain([minted.dot]).map(|dot| (place.partition, dot)).collect();
-    minted.previous = if is_block {
+    minted.previous = count.or(previous).filter(|_| !is_block);
+    extras.result = if is_block {
         (request.previous && done.is_none())
-            .then(|| BlockWritten { found, events: events.clone() }.encode())
+            .then(|| WriteResult::Block(Box::new(BlockWritten { found, events })))
     } else {
-        count.or(previous)
+        evaluated(&write.edit, result, events).map(WriteResult::Evaluated)
     };
-    extras.result = evaluated(&write.edit, result, events);
     let request_id = request.request_id.unwrap_or_default();
     let (consistency, left_ms) = (Demand::of_write(request), request.left_ms);
     let (previous, context) = (true, request.context);

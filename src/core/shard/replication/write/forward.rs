@@ -8,11 +8,10 @@
 
 use super::{convergent, may_succeed_elsewhere};
 use crate::api::deadline::Deadline;
-use crate::api::{Attempt, ConvergentWrite, Fault, FaultReason, Op, Outcome, Reply, Request};
-use crate::causality::{ActorExt, NodeId};
-use crate::legacy;
+use crate::api::{Attempt, ConvergentWrite, Fault, Op, Outcome, Reply, Request};
+use crate::causality::NodeId;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{
     CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder, Work,
 };
@@ -93,21 +92,18 @@ impl ForwardOp {
     }
 
     /// Handles a leader's reply.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other replies are passed on")]
     fn on_reply(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
         by: Responder,
-        mut reply: Reply,
+        reply: Reply,
     ) -> Next<Self> {
         let call = self.leaders.call_of(by).filter(|call| call.is_open());
         let Some(call) = call else { return Some(self) };
         cx.time_answer(Work::Write, by.from, call.sent);
         if !matches!(self.request.op, Op::Batch { .. }) {
             cx.latency.record_write(by.from, call.sent, cx.now.mono);
-        }
-        if let Op::Conditional(command) = &self.request.op {
-            legacy::decode_reply(command, &mut reply);
         }
         match reply {
             // This leader was slow, and the next one may by now be partitioned away with its own
@@ -124,7 +120,7 @@ impl ForwardOp {
             Reply::Fault(ref fault)
                 if fault.outcome() == Outcome::Refused || old_ids::is_unknown(fault) =>
             {
-                if matches!(FaultReason::of(fault), Some(FaultReason::DiskStalled { .. })) {
+                if matches!(fault, Fault::DiskStalled { .. }) {
                     self.stalled.push(by.from);
                 } else if !may_succeed_elsewhere(fault) {
                     self.leaders.retain_candidates(|_| false);
@@ -242,7 +238,7 @@ impl ForwardOp {
 
     /// Whether a second leader would not recognise the result of the first.
     fn has_one_leader(&self) -> bool {
-        if planted(ExtraBug::ConvergentWriteFailsOver) {
+        if planted(Bug::ConvergentWriteFailsOver) {
             return self.request.takes();
         }
         self.request.takes() || ConvergentWrite::of(&self.request.op).is_some()

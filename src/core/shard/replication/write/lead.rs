@@ -318,7 +318,8 @@ fn prepare(
     };
     let (key, value) = take_parts(&mut request.op);
     let (mut hlc, expiry) = (asked_at.unwrap_or_else(|| cx.timestamp()), request.op.expiry());
-    let overwrite = if expiry == Expiry::Never { Overwrite::None } else { cx.view.overwrite(&key) };
+    let overwrite =
+        if expiry == Expiry::Never { Overwrite::None } else { Overwrite::of_plain_write(&key) };
     // A pre-read would have reported another attempt that was acknowledged.
     if !(has_read && cx.view.orders_writes(&key)) {
         hlc = dated(hlc, cx.now.unix_ms, request, stored);
@@ -413,7 +414,7 @@ fn seen(
 ) -> Result<Seen, Fault> {
     match context {
         _ if planted(Bug::ContextIgnored) => Ok(Seen::All),
-        WriteContext::Known | WriteContext::Shown(_) => Ok(Seen::All),
+        WriteContext::Known => Ok(Seen::All),
         WriteContext::Token(token) => {
             let known = decode(owned.id(), token)?;
             // Such a context would cover future writes, which would then be lost.

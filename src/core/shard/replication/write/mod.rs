@@ -24,13 +24,13 @@ use super::holds::{self, LockedReplicas};
 use super::key_events::{self, Intent};
 use crate::api::deadline::Deadline;
 use crate::api::{
-    ConvergentWrite, Fault, Op, Reply, Request, RequestId, Subcode, WriteContext, Written,
+    ConvergentWrite, Fault, Op, Reply, Request, RequestId, Subcode, WriteContext, WriteResult,
+    Written,
 };
 use crate::causality::{CausalContext, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
-use crate::redis::Evaluated;
+use crate::planted::{Bug, planted};
 use crate::redis::notifications::KeyEvent;
 use crate::seq::Seq;
 use crate::shard::calls::held::Wait;
@@ -62,8 +62,8 @@ pub(crate) struct WriteOp {
     items: Vec<ReplicaItem>,
     depends_on: Seq,
     written: Written,
-    /// The result of the Redis command that a convergent write was made from.
-    result: Option<Box<Evaluated>>,
+    /// What the reply to a convergent write says besides.
+    result: Option<WriteResult>,
     /// The other holders. The collector's timer says when to stop relying on the relays in other
     /// sites.
     replicas: Collector,
@@ -101,8 +101,8 @@ pub(crate) struct Versions {
 /// What only a convergent write has.
 #[derive(Debug, Default)]
 struct Extras {
-    /// The result of the Redis command that the write was made from.
-    result: Option<Box<Evaluated>>,
+    /// What the reply says besides.
+    result: Option<WriteResult>,
     /// The chunks that are stored with its key, and those that are replicated with it.
     records: Records,
     items: Vec<ReplicaItem>,
@@ -132,7 +132,7 @@ pub(crate) fn begin(
     if let Op::Put { context: WriteContext::Token(bytes), .. }
     | Op::Delete { context: WriteContext::Token(bytes), .. } = &request.op
     {
-        // Only the leader narrows a token. An older release would replace nothing with the result.
+        // The token is only checked here. Its leader narrows it.
         decode(place.partition, bytes)?;
     }
     quorum.check_writable(cx.view, place.partition)?;
@@ -410,7 +410,7 @@ impl WriteOp {
             return Some(self);
         }
         cx.time_answer(Work::Write, by.from, self.replicas[by.request_index].sent);
-        if planted(ExtraBug::RelayVouchesForSite) && !cx.view.is_near(by.from) {
+        if planted(Bug::RelayVouchesForSite) && !cx.view.is_near(by.from) {
             self.replicas.skip(|node| !cx.view.is_near(node));
         }
         self.advance(cx)
@@ -437,7 +437,7 @@ impl WriteOp {
             sometimes!("a write bypassed a silent relay");
             let view = cx.view;
             let is_bypassed = |node| {
-                if planted(ExtraBug::RelayNeverBypassed) {
+                if planted(Bug::RelayNeverBypassed) {
                     return false;
                 }
                 !view.is_near(node)
@@ -552,6 +552,8 @@ pub(crate) fn may_succeed_elsewhere(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::Unavailable { .. }
+            | Fault::KeyInUse
+            | Fault::DiskStalled { .. }
             | Fault::NoCluster { .. }
             | Fault::DiskFull
             | Fault::OutOfMemory

@@ -28,13 +28,13 @@ use super::{Admission, Versions, convergent, lead, parts};
 use crate::api::convergent::Edit;
 use crate::api::deadline::Deadline;
 use crate::api::{
-    Attempt, CHUNK_BUCKET, Capability, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op,
-    Request, RequestId, WriteContext,
+    Attempt, CHUNK_BUCKET, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request,
+    RequestId, WriteContext,
 };
 use crate::causality::{Actor, NodeId, Object, reconcile};
 use crate::hash::{Key, PartitionId, Token};
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Suspended, Waiting};
 use crate::shard::protocol::{Message, Nack, Origin, ReplicaItem, Seq};
 use crate::shard::replication::convergent::chunks::writing::Gathered;
@@ -134,7 +134,7 @@ fn reads_convergent(
     place: &KeyPlacement,
 ) -> Result<bool, Fault> {
     let quorum = Quorum::of_read(cx.view, request, &place.replica_set)?;
-    if planted(ExtraBug::ConvergentWriteReadsNothing) {
+    if planted(Bug::ConvergentWriteReadsNothing) {
         return Ok(false);
     }
     Ok(*parts(&request.op).2 == WriteContext::Known
@@ -144,7 +144,7 @@ fn reads_convergent(
 
 /// The majority that the best-effort pre-read of a write or a batch asks.
 pub(crate) fn majority_for(request: &Request) -> Demand {
-    if planted(ExtraBug::PreReadLeavesSite) {
+    if planted(Bug::PreReadLeavesSite) {
         return Demand::ONE.majority();
     }
     Demand::of_write(request).majority()
@@ -383,11 +383,9 @@ impl PendingWrite {
 
     /// The write's request id, which a replica may already know, unless it has said so. Without
     /// one, 0 asks it for its open rounds of the log.
-    pub(crate) fn id(&self, view: &ShardView, replica: NodeId) -> Option<RequestId> {
+    pub(crate) fn id(&self, replica: NodeId) -> Option<RequestId> {
         let id = self.request.request_id.filter(|_| !self.applied_by.contains(&replica));
-        id.or_else(|| {
-            (!self.is_convergent && view.supports(Capability::NamedRounds)).then_some(RequestId(0))
-        })
+        id.or((!self.is_convergent).then_some(RequestId(0)))
     }
 
     /// Notes that a replica has applied an attempt. Returns whether its object is still wanted: a
@@ -446,7 +444,7 @@ impl PendingWrite {
         deadline: Deadline,
         fault: Fault,
     ) {
-        let may_lose = matches!(fault, Fault::Unavailable { .. } | Fault::Damaged { .. })
+        let may_lose = (fault.is_unavailable() || matches!(fault, Fault::Damaged { .. }))
             && self.request.op.key().is_some_and(|key| cx.is_timestamp_uncertain(key));
         if self.owner == PreReadOwner::Batch {
             let why = if may_lose { Nack::ClockUncertain } else { Nack::Expired };

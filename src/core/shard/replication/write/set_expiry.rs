@@ -20,7 +20,7 @@
 
 use super::{Goal, Versions};
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, OnlyIf, Reply};
+use crate::api::{OnlyIf, Reply};
 use crate::causality::{Entry, lasts_until_ms};
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
@@ -66,6 +66,5 @@ fn names_origin(view: &ShardView, goal: &Goal, old_ms: u64, new_ms: u64) -> bool
     let (demand, replicas) = (goal.consistency, &goal.place.replica_set);
     let expires_first = lasts_until_ms(new_ms) <= lasts_until_ms(old_ms);
     let is_awaited = || demand.is_by_site() || Quorum::new(view, demand, replicas).is_majority();
-    replicas.len() > 1 && expires_first && view.supports(Capability::ShortenedExpiry)
-        || view.has_renewals() && is_awaited()
+    replicas.len() > 1 && expires_first || view.has_renewals() && is_awaited()
 }

@@ -20,8 +20,7 @@ impl World {
         let (unit, mut out) = (&mut self.nodes[node].units[0], Output::default());
         unit.shard.step(self.now, input, &mut unit.table, &mut out);
         let census = out.messages.into_iter().find_map(|(.., message)| {
-            let Message::ForwardReply { mut reply, .. } = message else { return None };
-            crate::legacy::decode_result(&mut reply);
+            let Message::ForwardReply { reply, .. } = message else { return None };
             Some(Census::in_reply(&reply))
         });
         let census = census.unwrap();

@@ -4,9 +4,7 @@ use super::oracle::Fate;
 use super::world::{World, node_id};
 use crate::api::{Attempt, Consistency, Item, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot, NodeId, Object};
-use crate::cluster::LayoutSitesExt;
 use crate::hash::{Key, PartitionId};
-use crate::shard::protocol::consensus::EnvelopeExt;
 use crate::shard::protocol::{CallId, Message, ReadAnswer, ReplicaItem, Ticket};
 
 impl World {
@@ -149,7 +147,7 @@ impl World {
             | (Op::Count { .. }, Reply::Count(_))
             | (Op::Explain { .. }, Reply::Explained(_))
             | (Op::Verify { .. }, Reply::Verified(_))
-            | (Op::Count { .. } | Op::Verify { .. }, Reply::Evaluated { .. })
+            | (Op::Count { .. } | Op::Verify { .. }, Reply::Occupied(_))
             | (Op::Define(_), Reply::Defined { .. })
             | (Op::Outcome { .. }, Reply::Outcome(_))
             | (Op::Conflicts { .. }, Reply::Conflicts(_)) => {}
@@ -228,7 +226,7 @@ impl World {
 pub(crate) fn required(request: &Request, number: Option<u8>, replicas: usize) -> usize {
     let level = request.level;
     let is_by_site = matches!(level, Consistency::Local | Consistency::Each);
-    number.map_or(if is_by_site { 1 } else { level.level().required(replicas) }, usize::from)
+    number.map_or(if is_by_site { 1 } else { level.required(replicas) }, usize::from)
 }
 
 /// The dots that are durable where this item was acknowledged.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::causality::{Actor, ActorExt, Dot, Entry, Object};
+use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::ReplicaItem;
 use crate::shard::replica::Record;

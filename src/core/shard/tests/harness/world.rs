@@ -15,14 +15,16 @@ use rand::{RngExt, SeedableRng};
 use super::judge::{kind, merged, required};
 use super::oracle::{Fate, Oracle};
 use super::table::MemoryTable;
-use crate::api::{BucketChange, Cause, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext};
+use crate::api::{
+    BucketChange, Cause, Concurrent, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext,
+};
 use crate::causality::{Actor, Dot, NodeId};
 use crate::cluster::{Health, Layout, Member, Phase, RollbackStatus, View};
 use crate::hash::{Key, PartitionId, Token};
 use crate::seq::Seq;
 use crate::shard::dispatch::{Shard, ShardConfig};
 use crate::shard::protocol::{
-    CallId, Input, Message, Output, Payload, Recovered, RelayExt, Route, ShardId, Ticket,
+    CallId, Input, Message, Output, Payload, Recovered, Route, ShardId, Ticket,
 };
 use crate::shard::replication::anti_entropy::SyncConfig;
 use crate::shard::replication::hints::HintBytes;
@@ -54,6 +56,8 @@ pub(crate) struct Node {
     pub id: NodeId,
     pub epoch: u32,
     pub is_up: bool,
+    /// Whether its control plane publishes the layout. Clear it only while the node is down.
+    pub has_layout: bool,
     pub units: Vec<Unit>,
     /// How long it takes for each message of another node. Later ones wait in order.
     pub message_cost_us: u64,
@@ -202,6 +206,7 @@ impl World {
                 id: node_id(index),
                 epoch: 1,
                 is_up: true,
+                has_layout: true,
                 units,
                 message_cost_us: 0,
                 busy_until_us: 0,
@@ -212,10 +217,11 @@ impl World {
         world
     }
 
-    /// A new world at an old feature level, in place of the newest.
-    pub(crate) fn at_level(mut self, level: u32) -> Self {
-        Arc::make_mut(&mut self.layout).feature_level = level;
-        self.publish();
+    /// A new world whose default bucket has the view `siblings`. The log does not order its writes,
+    /// so deletes and EXPIRE take the plain path, and no leader reads to be sure of its timestamp.
+    pub(crate) fn keeping_siblings(mut self) -> Self {
+        let view = Some(Concurrent::Siblings);
+        self.change(&BucketChange { name: "default".into(), view, ..BucketChange::default() });
         self
     }
 
@@ -289,7 +295,7 @@ impl World {
             actor: Some(Actor::new(node_id(index).tag(), self.nodes[index].epoch)),
             phase: Phase::Member,
             recall: RollbackStatus::Whole,
-            layout: Some(Arc::clone(&self.layout)),
+            layout: self.nodes[index].has_layout.then(|| Arc::clone(&self.layout)),
             // Changes are committed at once, so no ballot is ever open.
             settled_at: Some(Mono(u64::MAX)),
             members: members.collect(),
@@ -443,11 +449,9 @@ impl World {
                 let shards = node.units.len();
                 let shard = match message.route() {
                     Route::Partition(id) => usize::from(id.0) % shards,
-                    Route::Shard(shard) => usize::from(shard.0),
+                    Route::Shard(shard) => usize::from(shard.0) % shards,
                 };
-                if shard < shards {
-                    self.step(to, shard, Input::Peer { from, message });
-                }
+                self.step(to, shard, Input::Peer { from, message });
             }
             Event::Gossip { from, digest } => {
                 let digests: Arc<[(PartitionId, u64)]> = Arc::new([digest]);
@@ -656,9 +660,8 @@ impl World {
             return withheld.push((from, to, message));
         }
         *self.sent.entry(kind(&message)).or_default() += 1;
-        if matches!(message, Message::Replicate { .. }) {
-            let released = crate::legacy::Message::from(message.clone());
-            let bytes = postcard::to_stdvec(&released).expect("a message can be encoded");
+        if let Message::Replicate { items, .. } = &message {
+            let bytes = postcard::to_stdvec(items).expect("items can be encoded");
             self.replicated_bytes += FRAME_HEAD_BYTES + bytes.len() as u64;
         }
         if !self.connects(from, to) || self.random.random_range(0..100) < self.faults.lost {

@@ -149,9 +149,6 @@ fn with_allow_mult_writes_and_batches_add_siblings_up_to_the_limit() {
     let bucket = BucketChange { name: "default".into(), view, ..BucketChange::default() };
     let definition = Definition { allow_mult: Some(true), ..bucket.clone().into() };
     let layout = Arc::make_mut(&mut world.layout);
-    layout.feature_level = 4;
-    assert!(layout.define(&definition).is_err());
-    layout.feature_level = 5;
     assert_eq!([layout.define(&definition), layout.define(&definition)], [Ok(true), Ok(false)]);
     let winner = BucketChange { view: Some(Concurrent::Winner), ..bucket.clone() };
     for clash in [winner, BucketChange { linearizable: Some(true), ..bucket }] {

@@ -96,8 +96,7 @@ fn expire_conditions_compare_with_the_current_expiry() {
 
 #[test]
 fn a_retried_expire_gets_the_first_reply_after_an_overwrite() {
-    // From level 3 on, EXPIRE goes through the log.
-    let mut world = World::new(1, 3, 1, 3, 1, CALM).at_level(2);
+    let mut world = World::new(1, 3, 1, 3, 1, CALM).keeping_siblings();
     let key = Key::plain("k");
     world.call(0, put(&key, "1", WriteContext::Known));
     let request = with_id(9, expire(&key, HOUR, NO_EXPIRY));
@@ -335,8 +334,7 @@ fn an_extension_at_one_outlives_the_purge_of_the_old_value() {
 /// EXPIRE reads from other replicas first, and later requests used to overtake it.
 #[test]
 fn a_request_sent_after_an_expire_runs_after_it() {
-    // From level 3 on, EXPIRE goes through the log.
-    let mut world = World::new(1, 3, 1, 3, 1, CALM).at_level(2);
+    let mut world = World::new(1, 3, 1, 3, 1, CALM).keeping_siblings();
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
     let one = |request: Request| Request { level: Consistency::One, ..request };
@@ -357,8 +355,7 @@ fn a_request_sent_after_an_expire_runs_after_it() {
 /// The pre-read fails, and the queued requests proceed.
 #[test]
 fn a_request_sent_after_a_failed_expire_still_runs() {
-    // From level 3 on, EXPIRE goes through the log.
-    let mut world = World::new(1, 3, 1, 3, 1, CALM).at_level(2);
+    let mut world = World::new(1, 3, 1, 3, 1, CALM).keeping_siblings();
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
     settle(&mut world);

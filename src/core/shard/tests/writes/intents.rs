@@ -12,7 +12,7 @@ use crate::api::{
 };
 use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{BucketId, Key, PartitionId};
-use crate::limits::{EXPIRED_KEPT_MS, PREPARE_MS_MAX};
+use crate::limits::EXPIRED_KEPT_MS;
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, commands};
 use crate::shard::tests::harness::world::{Faults, World, delete, get, put};
@@ -154,8 +154,7 @@ fn requests_at_local_do_not_wait_in_a_site_that_is_cut_off() {
     for (index, role) in roles.values_mut().enumerate() {
         role.zone = qualified_zone(&format!("s{}", index / 3), "z");
     }
-    let layout = Layout::bootstrap(world.layout.cluster, PARTITIONS, 3, roles);
-    world.layout = Arc::new(Layout { feature_level: world.layout.feature_level, ..layout });
+    world.layout = Arc::new(Layout::bootstrap(world.layout.cluster, PARTITIONS, 3, roles));
     (0..6).for_each(|node| world.crash(node));
     world.heal();
     assert!(world.call(0, transaction(&["INCR"])).has_written());
@@ -191,7 +190,7 @@ fn a_snapshot_of_a_partition_does_not_wait_for_the_key_that_names_it() {
     let join = SnapshotRequest { key: locked(), action: SnapshotAction::Join { cut: 1 } };
     let join = Request::new(Op::Conditional(Box::new(Command::Snapshot(Box::new(join)))));
     let reply = world.call(4, join);
-    assert!(matches!(reply, Reply::Count(_)), "{reply:?}");
+    assert!(matches!(reply, Reply::Snapshot(_)), "{reply:?}");
     assert_eq!(open_intents(&world), 1);
 }
 
@@ -315,7 +314,7 @@ fn a_replica_that_lost_its_data_delays_writes_until_it_has_its_locks_again() {
     world.restart_rebuilding(5);
     world.cut.extend([(4, 5), (4, 6)]);
     let ticket = ask_patiently(&mut world, 6, set("7"));
-    pass(&mut world, PREPARE_MS_MAX + 500);
+    pass(&mut world, 3_500);
     assert_eq!(world.replies.get(&ticket), None);
     heal(&mut world);
     assert!(world.replies[&ticket].has_written());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::api::{
     BatchKind, Command, Consistency, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext,
 };
-use crate::cluster::{LEVEL_5, Layout, qualified_zone};
+use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{Key, PartitionId};
 use crate::limits::EXPIRED_KEPT_MS;
 use crate::shard::protocol::{CallId, Input, Message, Output, ReadAnswer};
@@ -23,7 +23,6 @@ fn world(sites: usize, seed: u64) -> World {
         world.layout = Arc::new(Layout::bootstrap(world.layout.cluster, 1, 3, roles));
         (0..3 * sites).for_each(|node| world.crash(node));
     }
-    Arc::make_mut(&mut world.layout).feature_level = LEVEL_5;
     world.heal();
     assert!(world.call(0, increment()).has_written());
     pass(&mut world, 4_000);

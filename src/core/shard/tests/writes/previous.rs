@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::api::{Reply, Request, RequestId, WriteContext};
+use crate::api::{Consistency, Reply, Request, RequestId, WriteContext};
 use crate::hash::Key;
 use crate::shard::protocol::{CallId, Input, Message};
 use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};
@@ -12,6 +12,11 @@ const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, 
 
 fn showing(request: Request) -> Request {
     Request { previous: true, ..request }
+}
+
+/// Like `showing`, at a level that keeps the write out of the log.
+fn plainly_showing(request: Request) -> Request {
+    Request { level: Consistency::One, ..showing(request) }
 }
 
 /// The replaced value in a write's reply.
@@ -48,30 +53,28 @@ fn a_write_returns_the_value_that_it_replaced_if_any() {
 
 #[test]
 fn a_write_returns_the_winner_of_the_siblings_that_it_replaced() {
-    // From level 2 on, a write that returns the old value goes through the log.
-    let mut world = World::new(1, 1, 1, 1, 4, CALM).at_level(1);
+    let mut world = World::new(1, 1, 1, 1, 4, CALM);
     let key = Key::plain("k");
     let blind = |value| put(&key, value, WriteContext::Token(Bytes::new()));
     let Reply::Written(first) = world.call(0, blind("a")) else { panic!("it is written") };
     world.call(0, blind("b"));
     let loser = WriteContext::Token(first.context);
-    let reply = world.call(0, showing(put(&key, "c", loser)));
+    let reply = world.call(0, plainly_showing(put(&key, "c", loser)));
     assert_eq!(replaced(&reply), Some(Bytes::from("a")), "the winner stays, the loser goes");
-    let reply = world.call(0, showing(put(&key, "d", WriteContext::Token(Bytes::new()))));
+    let reply = world.call(0, plainly_showing(put(&key, "d", WriteContext::Token(Bytes::new()))));
     assert_eq!(replaced(&reply), None, "who has seen nothing replaces nothing");
-    assert_eq!(replaced(&world.call(0, showing(delete(&key)))), Some(Bytes::from("d")));
+    assert_eq!(replaced(&world.call(0, plainly_showing(delete(&key)))), Some(Bytes::from("d")));
     assert!(values(&world.call(0, get(&key))).is_empty());
 }
 
 #[test]
 fn a_write_that_returns_the_old_value_does_not_fail_over() {
-    // From level 2 on, a write that returns the old value goes through the log.
-    let mut world = World::new(1, 4, 1, 3, 1, CALM).at_level(1);
+    let mut world = World::new(1, 4, 1, 3, 1, CALM);
     let key = Key::plain("k");
     world.call(3, put(&key, "v", WriteContext::Known));
     world.run();
     world.nodes[0].is_up = false;
-    let ticket = world.ask(3, 0, showing(delete(&key)));
+    let ticket = world.ask(3, 0, plainly_showing(delete(&key)));
     world.publish();
     let soon = Mono(world.now.mono.0 + 10_000);
     world.run_until(soon);
@@ -83,20 +86,21 @@ fn a_write_that_returns_the_old_value_does_not_fail_over() {
 
 #[test]
 fn a_repeated_write_does_not_say_that_it_replaced_nothing() {
-    // From level 2 on, a write that returns the old value goes through the log.
-    let mut world = World::new(1, 3, 1, 3, 1, CALM).at_level(1);
+    let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
     world.call(0, put(&key, "1", WriteContext::Known));
     world.run();
     let again =
         Request { request_id: Some(RequestId(9 << 64)), ..put(&key, "2", WriteContext::Known) };
-    assert_eq!(replaced(&world.call(0, showing(again.clone()))), Some(Bytes::from("1")));
+    assert_eq!(replaced(&world.call(0, plainly_showing(again.clone()))), Some(Bytes::from("1")));
     world.run();
-    let Reply::Fault(fault) = world.call(1, showing(again.clone())) else { panic!("it is known") };
+    let Reply::Fault(fault) = world.call(1, plainly_showing(again.clone())) else {
+        panic!("it is known")
+    };
     assert_eq!(fault.code(), "outcome_unknown");
     // The same holds when the network duplicates a coordinator's message.
     let (partition, _) = world.place(&key);
-    let request = Box::new(showing(again));
+    let request = Box::new(plainly_showing(again));
     let forward = Message::Forward { call: CallId(5), partition, request };
     world.step(0, 0, Input::Peer { from: node_id(2), message: forward });
     world.run();

@@ -5,7 +5,6 @@ use crate::api::{
     Attempt, BatchKind, Fault, Item, Known, Op, Read, Reply, Request, RequestId, WriteContext,
     Written,
 };
-use crate::cluster::LEVEL_MAX;
 use crate::hash::Key;
 use crate::shard::protocol::{CallId, Input, Message};
 use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};
@@ -183,8 +182,7 @@ fn a_slow_leader_does_not_reapply_a_write_that_another_applied() {
 /// own.
 #[test]
 fn a_leader_whose_record_was_cold_brings_no_deleted_value_back() {
-    // From level 2 on, a write that returns the old value goes through the log.
-    let mut world = World::new(1, 10, 1, 3, 1, CALM).at_level(1);
+    let mut world = World::new(1, 10, 1, 3, 1, CALM).keeping_siblings();
     let key = Key::plain("k");
     let (_, replica_set) = world.place(&key);
     world.call(replica_set[1], put(&key, "0", WriteContext::Known));
@@ -248,11 +246,12 @@ fn a_forwarded_write_with_a_current_id_reads_no_other_replica() {
 
 #[test]
 fn a_slow_leader_backdates_its_write_below_writes_that_it_missed() {
-    // From level 3 on, only a write to less than a majority is applied without a read.
-    for (feature_level, w) in [(2, 2), (LEVEL_MAX, 1), (LEVEL_MAX, 2)] {
-        let world = World::new(1, 10, 1, 3, 1, CALM).at_level(feature_level);
+    // A write is applied without a read if it is to less than a majority, or keeps siblings.
+    for (keeps_siblings, w) in [(true, 2), (false, 1), (false, 2)] {
+        let world = World::new(1, 10, 1, 3, 1, CALM);
+        let world = if keeps_siblings { world.keeping_siblings() } else { world };
         let first = Request { w: Some(w), ..of_coordinator(&world, &Key::plain("k")) };
-        assert_eq!(after_a_pause(world, &first)[0], b"2", "level {feature_level}, w {w}");
+        assert_eq!(after_a_pause(world, &first)[0], b"2", "siblings {keeps_siblings}, w {w}");
     }
 }
 

@@ -7,11 +7,10 @@
 //! | a `MULTI` that reads one partition | always |
 //! | any other read of several keys | there too, and wherever its level asks a majority |
 //!
-//! Below feature level 5 the keys must share a log, and only a `MULTI` is isolated in an ordinary
-//! bucket. A convergent bucket has no log.
+//! A convergent bucket has no log.
 
-use crate::api::{Capability, Concurrent, Consistency, Mode, Op, Request, Transaction};
-use crate::cluster::{Layout, LayoutExt, LayoutSitesExt, View};
+use crate::api::{Concurrent, Consistency, Mode, Op, Request, Transaction};
+use crate::cluster::{Layout, View};
 use crate::hash::{Key, PartitionId};
 use crate::shard::view::{Demand, resolve_level};
 
@@ -46,8 +45,7 @@ pub(crate) fn plan_isolation(
     let is_multi = transaction.is_some_and(|transaction| transaction.is_block);
     let is_isolated = has_primary
         || layout.is_single_partition(first.bucket)
-        || layout.supports(Capability::SpanningTransactions)
-            && layout.is_linearizable(first.bucket)
+        || layout.is_linearizable(first.bucket)
         || is_multi && !spans
         || transaction.is_some() && read_values_from_majority(requests, layout);
     let is_local_read = |request: &Request| {
@@ -70,8 +68,7 @@ pub(crate) fn plan_isolation(
 fn read_values_from_majority(reads: &[Request], layout: &Layout) -> bool {
     let [read, _, ..] = reads else { return false };
     let (mut read, replicas) = (read.clone(), layout.replica_set(PartitionId(0)).len());
-    layout.supports(Capability::SpanningTransactions)
-        && read.variation.is_none()
+    read.variation.is_none()
         && resolve_read(layout, &mut read)
         && Demand::of_read(&read).needs_majority(replicas)
 }
@@ -93,9 +90,10 @@ pub(crate) fn may_share_log(request: &Request, key: &Key, layout: &Layout, view:
 /// Whether a plain request asks one majority of its replicas, and leaves no siblings to merge.
 fn has_majority_level(request: &Request, key: &Key, layout: &Layout) -> bool {
     let policy = layout.buckets.policy_in_effect(key.bucket);
-    let level = if request.by_policy { policy.consistency() } else { request.level };
+    let level = if request.by_policy { policy.level } else { request.level };
     Demand::at(level).is_simple_majority()
-        && policy.numbers() == [None, None]
+        && policy.r.is_none()
+        && policy.w.is_none()
         && policy.view == Concurrent::Winner
         && layout.buckets.rule(key).is_none()
         && !layout.has_sites()

@@ -12,16 +12,13 @@
 //! | with a request id | across partitions, unless an earlier attempt was a batch |
 //! | otherwise | across partitions |
 //!
-//! Until the cluster supports transactions across partitions, the last two rows are batches, and
-//! the other rows that need several logs are refused.
-//!
 //! A script may use keys that it has not declared. It then moves from its coordinator to a log, or
 //! from one log to several.
 
 use crate::api::size::Size;
 use crate::api::transaction::Wait;
-use crate::api::{Capability, Fault, Rejection, Request, RequestId, Transaction};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::{Request, RequestId, Transaction};
+use crate::cluster::Layout;
 use crate::redis::eval::keys_to_read;
 use crate::redis::transaction::{has_only_scripts, is_unconditional};
 use crate::shard::view::{Demand, ShardView};
@@ -48,8 +45,6 @@ pub(crate) enum TransactionPath {
 pub(crate) enum AttemptPath {
     Log,
     Spanning,
-    /// As separate commands, because its partitions cannot commit together yet.
-    InParts,
 }
 
 /// The path of a transaction with the options of `request`.
@@ -59,25 +54,23 @@ pub(crate) fn plan_transaction(
     request: &Request,
     layout: &Layout,
     unix_ms: u64,
-) -> Result<TransactionPath, Fault> {
+) -> TransactionPath {
     let bucket = transaction.bucket.id();
     if let Some(wait) = transaction.wait {
-        Ok(TransactionPath::Blocking(wait))
+        TransactionPath::Blocking(wait)
     } else if transaction.keys.is_empty() {
-        Ok(TransactionPath::Keyless)
+        TransactionPath::Keyless
     } else if layout.is_convergent(bucket) {
-        Ok(TransactionPath::Convergent)
+        TransactionPath::Convergent
     } else if !transaction.spans(layout.partitions) && transaction.listing.is_none() {
-        Ok(TransactionPath::Log)
+        TransactionPath::Log
     } else if !layout.is_linearizable(bucket)
         && !Size::of_transaction(transaction).exceeds_batch()
         && is_unconditional(transaction)
     {
-        Ok(plan_unconditional(transaction, request, layout, unix_ms))
-    } else if layout.supports(Capability::SpanningTransactions) {
-        Ok(TransactionPath::Spanning)
+        plan_unconditional(transaction, request, layout, unix_ms)
     } else {
-        Err(Rejection::SeveralPartitions.into())
+        TransactionPath::Spanning
     }
 }
 
@@ -88,9 +81,6 @@ fn plan_unconditional(
     layout: &Layout,
     unix_ms: u64,
 ) -> TransactionPath {
-    if !layout.supports(Capability::SpanningTransactions) {
-        return TransactionPath::Batch;
-    }
     let replicas = layout.replica_set(transaction.keys[0].token.partition(layout.partitions));
     let needs_majority = Demand::of_write(request).needs_majority(replicas.len());
     let Some(id) = request.request_id else {
@@ -107,10 +97,8 @@ fn plan_unconditional(
 pub(crate) fn plan_attempt(blocking: &Transaction, view: &ShardView) -> AttemptPath {
     if view.layout().is_none_or(|layout| !blocking.spans(layout.partitions)) {
         AttemptPath::Log
-    } else if view.supports(Capability::SpanningTransactions) {
-        AttemptPath::Spanning
     } else {
-        AttemptPath::InParts
+        AttemptPath::Spanning
     }
 }
 
@@ -120,9 +108,7 @@ pub(crate) fn may_wait_across_partitions(transaction: &Transaction) -> bool {
     transaction.has_script && !transaction.bucket.is_single_partition()
 }
 
-/// Whether a transaction is only scripts, declares keys of several partitions, and can run.
+/// Whether a transaction is only scripts, and declares keys of several partitions.
 pub(crate) fn is_spanning_script(transaction: &Transaction, layout: &Layout) -> bool {
-    transaction.spans(layout.partitions)
-        && layout.supports(Capability::SpanningTransactions)
-        && has_only_scripts(transaction)
+    transaction.spans(layout.partitions) && has_only_scripts(transaction)
 }

@@ -131,15 +131,15 @@ pub(in crate::store) fn put_stamp(out: &mut BytesMut, stamp: &Stamp) {
     out.put_u128_le(stamp.id.0);
     out.put_u64_le(stamp.at_ms);
     put_dot(out, stamp.dot);
-    out.put_u64_le(stamp.print);
+    out.put_u64_le(stamp.fingerprint);
     out.put_u8(stamp.flags());
 }
 
 pub(in crate::store) fn read_stamp(reader: &mut Reader<'_>) -> Option<Stamp> {
     let id = RequestId(reader.u128()?);
-    let (at_ms, dot, print) = (reader.u64()?, reader.dot()?, reader.u64()?);
-    let (existed, owed) = Stamp::of_flags(reader.u8()?)?;
-    Some(Stamp { id, at_ms, dot, print, existed, owed })
+    let (at_ms, dot, fingerprint) = (reader.u64()?, reader.dot()?, reader.u64()?);
+    let (existed, in_logged_batch) = Stamp::of_flags(reader.u8()?)?;
+    Some(Stamp { id, at_ms, dot, fingerprint, existed, in_logged_batch })
 }
 
 /// Decodes only the key bytes and stamp of a verified Write or Forget, because a compaction

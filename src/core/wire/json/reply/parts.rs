@@ -19,7 +19,7 @@ use crate::wire::json::text::put_string;
 use crate::wire::shown::plain;
 
 impl Writer<'_> {
-    pub(super) fn part(&mut self, read: &Read) {
+    pub(super) fn part(&mut self, read: &Read, next: &[u8]) {
         let Some((winner, value)) = read.siblings.first().zip(plain(read)) else {
             return self.not_found();
         };
@@ -35,9 +35,9 @@ impl Writer<'_> {
         if winner.expiry_ms != 0 {
             self.number("expires_ms", winner.expiry_ms);
         }
-        if !read.context.is_empty() {
+        if !next.is_empty() {
             self.raw(r#","cursor":"#);
-            put_string(self.out, &URL_SAFE_NO_PAD.encode(&read.context));
+            put_string(self.out, &URL_SAFE_NO_PAD.encode(next));
         }
         self.close();
     }

@@ -5,8 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::{Writer, is_text};
 use crate::api::Page;
-use crate::redis::{Evaluated, Value};
-use crate::shard::FeedBarrier;
+use crate::api::transaction::Answer;
 use crate::wire::json::text::put_string;
 
 impl Writer<'_> {
@@ -17,21 +16,17 @@ impl Writer<'_> {
     }
 
     /// Lists the ids and the reports that a broadcast has collected.
-    pub(super) fn snapshots(&mut self, result: &Evaluated) {
+    pub(super) fn snapshots(&mut self, answers: &[Answer]) {
         self.raw(r#"{"ok":true,"snapshots":["#);
-        let names = if let [Value::Set(names)] = result.answers() { &names[..] } else { &[] };
-        let names = names
-            .iter()
-            .filter_map(|name| if let Value::Bulk(name) = name { Some(&name[..]) } else { None });
-        let (reports, ids): (Vec<&[u8]>, Vec<&[u8]>) =
-            names.partition(|name| name.first() == Some(&FeedBarrier::REPORT_TAG));
-        for (index, id) in ids.into_iter().enumerate() {
-            self.comma(index);
-            put_string(self.out, &String::from_utf8_lossy(id));
-        }
-        for (index, report) in reports.into_iter().enumerate() {
-            self.raw(if index == 0 { r#"],"reports":["# } else { "," });
-            put_string(self.out, &STANDARD.encode(report));
+        if let [Answer::Cut { snapshots, reports }] = answers {
+            for (index, id) in snapshots.iter().enumerate() {
+                self.comma(index);
+                put_string(self.out, &id.to_string());
+            }
+            for (index, report) in reports.iter().enumerate() {
+                self.raw(if index == 0 { r#"],"reports":["# } else { "," });
+                put_string(self.out, &STANDARD.encode(report));
+            }
         }
         self.raw("]");
         self.close();

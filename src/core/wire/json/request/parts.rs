@@ -42,7 +42,7 @@ impl Parser<'_> {
             None => match self.fields.raw(Field::Inspect) {
                 Some(r#""check""#) => Position::start(Inspection::StartCheck).encode(),
                 Some(r#""salvage""#) => Position::start(Inspection::StartSalvage).encode(),
-                // An older client may have a field of this name, with any value.
+                // Any other value is ignored, as an unknown field is.
                 Some(_) | None => Bytes::new(),
             },
         };

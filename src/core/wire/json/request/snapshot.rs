@@ -1,8 +1,8 @@
 //! The commands that open, read and close a snapshot.
 //!
 //! A snapshot shows what the log of one partition had written when it was opened. It needs a
-//! majority and feature level 4. Every command has a `key`, which selects the partition and need
-//! not exist; the last three also have the `snapshot` that was returned.
+//! majority. Every command has a `key`, which selects the partition and need not exist; the last
+//! three also have the `snapshot` that was returned.
 //!
 //! * `SNAPSHOT_KEY`: opens a snapshot of the key, and returns `{"ok":true,"snapshot":ID}`.
 //! * `SNAPSHOT_PARTITION`: the same for its bucket's keys in that partition, or with a primary for
@@ -16,10 +16,9 @@
 //! has expired or lost its leader gives `bad_cursor`, and one that has outgrown its memory gives
 //! `aborted`. A token with a scope can open only single keys.
 //!
-//! From feature level 5, snapshots can form a cut, which has each transaction across partitions
-//! whole or not at all. The client chooses a random number for the cut, and sends it as the string
-//! `snapshot`. The last three commands have no key, and list in `snapshots` the ids for which they
-//! succeeded.
+//! Snapshots can form a cut, which has each transaction across partitions whole or not at all. The
+//! client chooses a random number for the cut, and sends it as the string `snapshot`. The last
+//! three commands have no key, and list in `snapshots` the ids for which they succeeded.
 //!
 //! * `SNAPSHOT_JOIN`: opens a snapshot of all buckets in the partition of the key.
 //! * `SNAPSHOT_ALIGN`: moves them to the present. `cursor` counts the attempts from 1.
@@ -34,7 +33,7 @@
 //! * `SNAPSHOT_REPAIR`: the same, and makes the replicas send each other what they lack.
 //! * `SNAPSHOT_PAGE`: like `SNAPSHOT_PART`, for the stored page that `cursor` names.
 
-use super::{AccessExt, Parser, unknown_command};
+use super::{Parser, unknown_command};
 use crate::api::collection::paged::PageId;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, CutQuestion, CutStep, Fault, SnapshotAction, SnapshotRequest};

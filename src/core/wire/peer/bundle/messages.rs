@@ -151,7 +151,9 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
 /// A flag, and then either an ordinary transaction or any task in postcard.
 fn put_task(task: &Task, out: &mut Encoder) {
     let Task::Run(Command::Transaction(
-        it @ Transaction { scope: None, receivers: None, is_traced: false, .. },
+        it @ Transaction {
+            scope: None, receivers: None, relocation: None, is_traced: false, ..
+        },
     )) = task
     else {
         return out.put(&false).postcard(task);
@@ -181,6 +183,7 @@ fn take_task(input: &mut Decoder<'_>) -> Option<Task> {
         needs_listing: false,
         is_traced: false,
         receivers: None,
+        relocation: None,
         listing: None,
     })))
 }
@@ -246,7 +249,7 @@ structures! {
     Dot { actor, seq }
     EntryId { ballot, index }
     Object { entries, ctx }
-    Stamp { id, at_ms, dot, print, existed, owed }
+    Stamp { id, at_ms, dot, fingerprint, existed, in_logged_batch }
     ReplicaItem { key, object, dots, stamp }
     KeyBasis { key, dots, ctx, is_written }
     Basis { serial, keys }

@@ -1,5 +1,4 @@
-//! Bundles: one frame for all the consensus messages that a turn has for a peer. They are sent
-//! from feature level 5 on.
+//! Bundles: one frame for all the consensus messages that a turn has for a peer.
 //!
 //! A shell bundles only messages whose puts are durable, so none waits for another. The receiver
 //! routes each message by itself, because it may have a different number of shards.
@@ -10,23 +9,21 @@
 mod fields;
 mod messages;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::{
-    FrameError, HEADER_BYTES, Header, PREFIX_BYTES, PROTOCOL_MAX, fill_prefix, kind, plain_header,
+    FrameError, HEADER_BYTES, Header, PREFIX_BYTES, PROTOCOL, fill_prefix, kind, plain_header,
     take_body,
 };
-use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::limits::LINK_FRAME_BYTES_MAX;
 
 use crate::shard::{Envelope, Message};
 use fields::{Decoder, Encoder};
 
-const PROTOCOL: u8 = 5;
 /// A bundle takes no further message beyond this size, so small ones need not wait for large ones.
 const BUNDLE_BYTES: usize = 64 * 1024;
 /// The bytes before the first message.
@@ -37,23 +34,21 @@ const ENVELOPES_LIKELY: usize = 48;
 type Envelopes = SmallVec<[Box<Envelope>; 4]>;
 
 /// Collects the consensus messages of one turn.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Bundler {
-    is_enabled: bool,
     /// The messages for each peer and ring epoch.
     groups: Vec<((NodeId, u32), Envelopes)>,
 }
 
 impl Bundler {
-    pub fn new(feature_level: Option<u32>) -> Self {
-        let is_enabled = feature_level.is_some_and(|level| Capability::Bundles.exists_at(level));
-        Self { is_enabled, groups: Vec::new() }
+    pub fn new() -> Self {
+        Self::default()
     }
 
     /// Whether a message travels in a bundle.
     #[inline]
     pub fn takes(&self, message: &Message) -> bool {
-        message.as_consensus().is_some() && self.is_enabled
+        message.as_consensus().is_some()
     }
 
     /// Adds a message that the bundler [takes](Self::takes).
@@ -124,7 +119,7 @@ pub fn take_bundle(
         return Ok(None);
     }
     let Some((header, payload)) = take_body(buffer, LINK_FRAME_BYTES_MAX)? else { return Ok(None) };
-    if !(PROTOCOL..=PROTOCOL_MAX).contains(&header.version) {
+    if header.version != PROTOCOL {
         return Err(FrameError::UnknownVersion { version: header.version });
     }
     let envelopes = decode(&payload).filter(|_| header.flags == 0);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::api::transaction::{Impact, Statement, Transaction};
 use crate::api::value::{Evaluated, Type, Value};
-use crate::api::{Capability, Command, PlacedBucket, Reply, RequestId};
+use crate::api::{Command, PlacedBucket, Reply, RequestId};
 use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::SCRIPT_RESULT_DEPTH_MAX;
@@ -35,13 +35,14 @@ fn transaction(watched: Dot) -> Box<Job> {
         needs_listing: false,
         is_traced: false,
         receivers: None,
+        relocation: None,
         listing: None,
     };
     Job::internal(Task::Run(Command::Transaction(transaction)), 1)
 }
 
 /// A message of each kind, with `number` in most fields.
-fn samples(number: u64, value: &Bytes) -> Vec<Message> {
+pub(in crate::wire::peer) fn samples(number: u64, value: &Bytes) -> Vec<Message> {
     let ballot = Ballot { epoch: 2, round: number, node: PEER, incarnation: 70_000 };
     let (id, call) = (EntryId { ballot, index: number }, CallId(number));
     let (key, last) = (Key::plain("key"), Dot { actor: Actor(9), seq: number });
@@ -103,8 +104,10 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
         .collect()
 }
 
-fn frames(messages: impl IntoIterator<Item = (NodeId, Message)>) -> Vec<(NodeId, Bytes)> {
-    let (mut bundler, mut frames) = (Bundler::new(Some(Capability::Bundles.level())), Vec::new());
+pub(in crate::wire::peer) fn frames(
+    messages: impl IntoIterator<Item = (NodeId, Message)>,
+) -> Vec<(NodeId, Bytes)> {
+    let (mut bundler, mut frames) = (Bundler::new(), Vec::new());
     messages.into_iter().for_each(|(to, message)| bundler.add(to, message));
     bundler.finish(|to, frame| frames.push((to, frame.unwrap())));
     frames
@@ -140,13 +143,6 @@ fn a_bundle_has_at_most_one_large_message() {
     let frames = frames(sent.iter().map(|it| (PEER, it.clone())));
     assert!(frames.iter().all(|(_, frame)| frame.len() < 3 * BUNDLE_BYTES));
     assert!(frames.iter().flat_map(|(_, frame)| open(frame).unwrap().unwrap()).eq(sent));
-}
-
-#[test]
-fn nothing_is_bundled_before_the_upgrade() {
-    let message = samples(1, &Bytes::new()).remove(0);
-    let takes = [None, Some(4), Some(5)].map(|level| Bundler::new(level).takes(&message));
-    assert_eq!(takes, [false, false, true]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::api::{Access, AccessExt, Fault, Role};
+use crate::api::{Access, Fault, Role};
 use crate::ordering::OrderBy;
 use crate::redis::{Arguments, Refusal, error, syntax_error};
 use crate::wire::check;

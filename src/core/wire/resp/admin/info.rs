@@ -23,9 +23,9 @@ use super::node::{REDIS_VERSION, eviction_policy};
 use crate::api::audience::Audience;
 use crate::cluster::Phase;
 use crate::hash::BucketId;
+use crate::wire::Facts;
 use crate::wire::resp::writer::Writer;
 use crate::wire::status::replication::Roles;
-use crate::wire::{Facts, GaugesExt};
 
 /// The reply to INFO: the requested sections, or the default ones. `keys` has two numbers for
 /// each database: its keys on this node, and those of them with a TTL.

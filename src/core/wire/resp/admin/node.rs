@@ -10,13 +10,13 @@ use crate::hash::BucketId;
 use crate::limits::{DATABASES, RESP_BULK_BYTES_MAX};
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Glob, Refusal, syntax_error};
+use crate::wire::Facts;
 use crate::wire::discovery::master;
 use crate::wire::resp::Version;
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::plan::{Client, not_supported};
 use crate::wire::resp::writer::Writer;
 use crate::wire::status::replication::Roles;
-use crate::wire::{Facts, GaugesExt};
 
 /// The version of Redis whose commands and replies are the model: clients choose features by it.
 pub(in crate::wire::resp) const REDIS_VERSION: &str = "7.2.4";

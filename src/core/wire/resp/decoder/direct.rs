@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::split::Part;
 use super::{Decoder, Expects, mark_all};
-use crate::api::{AccessExt, Role};
+use crate::api::Role;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::redis::Arguments;
@@ -117,7 +117,7 @@ impl Connection {
         let (mut call, [.., set]) =
             (Call::applied(sets, decoder.planner.answer(Body::Done)), *ROWS);
         (call.command, call.decoded_at) = (CommandId::of_resp(Some(set)), read_at);
-        call.consistency = (self.session.consistency(), self.session.bucket);
+        call.consistency = (self.session.level, self.session.bucket);
         self.last = Some((call.command, read_at));
         self.session.note_call();
         call

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use super::Modes;
 pub use super::cache::Stale;
-use crate::api::{AccessExt, Role};
+use crate::api::Role;
 use crate::redis::tracking::{CHANNEL, Interest, Invalidation};
 use crate::wire::call::{Answer, Replies};
 use crate::wire::resp::Version;

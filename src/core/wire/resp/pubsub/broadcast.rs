@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{self, AccessExt, Fault, Op, Port, Reply, Role, Session, databases};
+use crate::api::transaction::{Answer, Broadcast, Notice, Scope};
+use crate::api::{self, Fault, Op, Port, Reply, Role, Session, databases};
 use crate::limits::TOPIC_LIST_BYTES_MAX;
 use crate::redis::commands::Command;
-use crate::redis::{Arguments, Evaluated, Refusal, Value, pubsub, script, syntax_error};
+use crate::redis::{Arguments, Refusal, Value, pubsub, script, syntax_error};
 use crate::wire::call::Call;
 use crate::wire::check;
 use crate::wire::resp::admin::describe;
@@ -139,7 +139,7 @@ impl Sums {
         if let Reply::Fault(fault) = reply {
             return put_fault(writer, fault);
         }
-        let mut sums = of(reply).into_iter().map(Value::Integer);
+        let mut sums = reply.sums().into_iter().map(Value::Integer);
         writer.value(&match self {
             Self::One => sums.next().unwrap_or(Value::Integer(0)),
             Self::All => Value::Array(sums.collect()),
@@ -160,19 +160,11 @@ impl From<Sums> for Body {
     }
 }
 
-/// The sums in a reply; none if it is a fault.
-pub(in crate::wire::resp) fn of(reply: &Reply) -> Vec<i64> {
-    Evaluated::in_reply(reply).map(Evaluated::sums).unwrap_or_default()
-}
-
 /// The names that the only notice of a broadcast has collected, or the error to reply.
 pub(in crate::wire::resp) fn names(reply: &Reply) -> Result<Vec<Value>, Value> {
-    if let Some(Value::Set(names)) = Evaluated::in_reply(reply).and_then(|it| it.answers().last()) {
-        let mut names = names.clone();
-        for name in &mut names {
-            name.for_each_bulk(|it| *it = it.slice_ref(pubsub::shown(it)));
-        }
-        return Ok(names);
+    if let Some(Answer::Names(names)) = reply.answers().last() {
+        let shown = |name: &Bytes| Value::Bulk(name.slice_ref(pubsub::shown(name)));
+        return Ok(names.iter().map(shown).collect());
     }
     Err(Value::Error(format!(
         "ERR the subscribed names take more than {TOPIC_LIST_BYTES_MAX} bytes; use PUBSUB CHANNELS \

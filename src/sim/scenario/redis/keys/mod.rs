@@ -12,8 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::words;
+use crate::scenario::Scenario;
 use crate::scenario::file::ParseError;
-use crate::scenario::rehearsal::Rehearsal;
 
 /// The first line of a file.
 pub const HEADER: &str = "# bucket key type elements bytes expires [consumer groups]";
@@ -25,7 +25,7 @@ pub const GROUPS_MAX: usize = 32;
 const TYPES: [&str; 8] = ["none", "string", "hash", "list", "set", "zset", "stream", "hyperloglog"];
 
 /// A key without its value; one line of the file.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyShape {
     pub bucket: String,
     pub key: Bytes,
@@ -37,7 +37,7 @@ pub struct KeyShape {
     pub groups: Vec<Bytes>,
 }
 
-impl Rehearsal {
+impl Scenario {
     /// Lets the run begin with the keys that a file lists.
     pub fn add_keys(&mut self, text: &str) -> Result<(), ParseError> {
         let (keys, mut seen) = (&mut Arc::make_mut(&mut self.workload).keys, BTreeSet::new());

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use peerage_core::hash::DEFAULT_BUCKET;
 
 use super::KEYS_MAX;
+use crate::scenario::Scenario;
 use crate::scenario::redis::words::{self, Words};
 use crate::scenario::redis::workload::Workload;
-use crate::scenario::rehearsal::Rehearsal;
 
 const EXAMPLES_MAX: usize = 3;
 const EXAMPLE_CHARS_MAX: usize = 40;
@@ -25,7 +25,7 @@ struct Usage {
     is_removed: Option<bool>,
 }
 
-impl Rehearsal {
+impl Scenario {
     /// The keys that the workload uses but does not create, by their buckets.
     pub fn needed_keys(&self) -> BTreeMap<String, Vec<Bytes>> {
         let mut buckets = BTreeMap::<_, Vec<_>>::new();

@@ -22,8 +22,8 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use super::words::{self, Words};
 use super::workload::{Origin, Request, Workload};
 use crate::scenario::Place;
+use crate::scenario::Scenario;
 use crate::scenario::file::ParseError;
-use crate::scenario::rehearsal::Rehearsal;
 use lines::{ClientId, Line};
 
 const CUT_TRANSACTIONS: &str = "transactions that the recording has only in part, left out";
@@ -53,7 +53,7 @@ struct Replay<'t> {
     remarks: BTreeMap<&'static str, usize>,
 }
 
-impl Rehearsal {
+impl Scenario {
     /// Adds recorded traffic from the start of the run on, and lengthens the run if it is shorter.
     pub fn add_traffic(&mut self, texts: &[String]) -> Result<(), TrafficErrors> {
         let groups = self.nodes_by_site(&self.traffic.via);
@@ -87,14 +87,14 @@ impl Rehearsal {
         workload
             .notes
             .extend(replay.remarks.iter().map(|(text, count)| format!("{text}: {count}")));
-        let options = &mut self.scenario.options;
+        let options = &mut self.options;
         options.duration_us = options.duration_us.max((at_us + 1).next_multiple_of(1_000_000));
         Ok(())
     }
 
     /// These nodes, or all if there are none, divided into their sites.
     pub(crate) fn nodes_by_site(&self, places: &[Place]) -> Vec<Vec<Place>> {
-        let (options, mut groups) = (&self.scenario.options, BTreeMap::<_, Vec<_>>::new());
+        let (options, mut groups) = (&self.options, BTreeMap::<_, Vec<_>>::new());
         for place in (0..options.nodes).filter(|it| places.is_empty() || places.contains(it)) {
             groups.entry(options.sites().of(place)).or_default().push(place);
         }
@@ -260,8 +260,5 @@ fn source(words: &Words) -> Option<(Vec<u8>, Bytes)> {
         words.get(1).filter(|_| words::is(words, "EVAL EVAL_RO"))
     }?;
     let sum = digest(&SHA1_FOR_LEGACY_USE_ONLY, source);
-    Some((
-        sum.as_ref().iter().flat_map(|byte| format!("{byte:02x}").into_bytes()).collect(),
-        source.clone(),
-    ))
+    Some((hex::encode(sum).into(), source.clone()))
 }

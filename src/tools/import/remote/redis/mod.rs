@@ -22,12 +22,7 @@ mod server;
 use std::collections::BTreeSet;
 use std::io;
 
-use peerage_client::Call;
-
-use peerage_core::api::Capability;
-
 use super::Remote;
-use crate::tools::client::Client;
 use crate::tools::import::check::{Counts, Target};
 use crate::tools::import::databases::Databases;
 use crate::tools::import::sink::Sink;
@@ -136,13 +131,6 @@ impl Redis {
 
 impl Remote for Redis {
     fn copy(&mut self, target: &mut Target, sink: &mut Sink<'_, '_>) -> io::Result<Counts> {
-        if self.slots.is_none() && needs_tags(&mut target.client) {
-            sink.say(
-                "the source is a standalone Redis, and this cluster spreads its keys. If the \
-                 application combines keys without a {tag}, run `peerage cluster upgrade` or \
-                 `peerage cluster set-redis-mode standalone`; both also work after the import",
-            );
-        }
         let since = if let Some(cut_over) = self.cut_over.clone() {
             self.follow(&cut_over, target, sink)?
         } else {
@@ -182,16 +170,4 @@ fn scan(server: &mut Server, cursor: &[u8]) -> io::Result<(Vec<u8>, Vec<Vec<u8>>
         |it: &mut Server| it.call(&[b"SCAN", cursor, b"COUNT", count.to_string().as_bytes()]);
     let [cursor, keys] = server.using_room(count * LISTED_KEY_BYTES, scan)?.items()?;
     Ok((cursor.text()?, keys.array()?.into_iter().map(Reply::text).collect::<io::Result<_>>()?))
-}
-
-/// Whether commands on several keys can fail with CROSSSLOT in every bucket.
-fn needs_tags(target: &mut Client) -> bool {
-    let buckets = target.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
-    buckets.is_some_and(|all| !all.iter().any(|it| it.claim("single_partition")))
-        && target.call(&Call::read("STATUS")).is_ok_and(|it| {
-            it.number("partitions") > Some(1)
-                && it
-                    .number("feature_level")
-                    .is_none_or(|level| !Capability::SpanningTransactions.exists_at(level))
-        })
 }

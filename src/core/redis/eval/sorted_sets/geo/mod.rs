@@ -22,40 +22,30 @@ const AROUND_MEMBER: &str = "key member radius M|KM|FT|MI [option ...]";
 const POINT_STEPS: u64 = 64;
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    write("geoadd", -5, add).since(4).says(
+    write("geoadd", -5, add).says(
         "key [NX|XX] [CH] longitude latitude member [longitude latitude member ...]",
         "adds members or changes their positions",
     ),
     read("geodist", -4, distance)
-        .since(4)
         .says("key member1 member2 [M|KM|FT|MI]", "returns the distance between two members"),
-    read("geohash", -2, hashes)
-        .since(4)
-        .says("key [member ...]", "returns the geohashes of members"),
-    read("geopos", -2, positions)
-        .since(4)
-        .says("key [member ...]", "returns the positions of members"),
+    read("geohash", -2, hashes).says("key [member ...]", "returns the geohashes of members"),
+    read("geopos", -2, positions).says("key [member ...]", "returns the positions of members"),
     write("georadius", -6, search)
         .found_keys(destination)
         .keys(1, 1, 1)
-        .since(4)
         .says(AROUND_POINT, "returns or stores the members near a position"),
-    read("georadius_ro", -6, search)
-        .since(4)
-        .says(AROUND_POINT, "returns the members near a position"),
+    read("georadius_ro", -6, search).says(AROUND_POINT, "returns the members near a position"),
     write("georadiusbymember", -5, search)
         .found_keys(destination)
         .keys(1, 1, 1)
-        .since(4)
         .says(AROUND_MEMBER, "returns or stores the members near a member"),
     read("georadiusbymember_ro", -5, search)
-        .since(4)
         .says(AROUND_MEMBER, "returns the members near a member"),
-    read("geosearch", -7, search).since(4).says(
+    read("geosearch", -7, search).says(
         "key FROMMEMBER|FROMLONLAT centre BYRADIUS|BYBOX size M|KM|FT|MI [option ...]",
         "returns the members in a circle or a box",
     ),
-    write("geosearchstore", -8, search).keys(1, 2, 1).since(4).says(
+    write("geosearchstore", -8, search).keys(1, 2, 1).says(
         "destination key FROMMEMBER|FROMLONLAT centre BYRADIUS|BYBOX size M|KM|FT|MI [option ...]",
         "stores the result of GEOSEARCH",
     ),

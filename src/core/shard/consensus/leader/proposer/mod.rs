@@ -14,7 +14,7 @@ use super::round::RoundState;
 use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::marks::sometimes;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Work};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
@@ -168,7 +168,7 @@ impl Proposer {
         self.can_reply_before_followers_apply = phase == Phase::Proposed
             && entry.head.before.seq > 0
             && env.quorums.has_doubts()
-            && env.quorums.allows_early_replies()
+            && env.quorums.allows_shortcuts()
             && !env.cx.view.layout().is_some_and(is_searchable);
         self.broadcaster.lag_base = entry.head.before.seq;
         self.stage = Stage::Leading(entry, phase);
@@ -221,7 +221,7 @@ impl Proposer {
         replies: &Replies,
     ) {
         if self.can_reply_before_followers_apply
-            && env.quorums.allows_early_replies()
+            && env.quorums.allows_shortcuts()
             && replies.need_only_majority()
         {
             replica.follower.on_decided(env, &replica.acceptor, id);
@@ -254,7 +254,7 @@ impl Proposer {
             clock: None,
             objects: None,
         };
-        if planted(ExtraBug::ReplyBeforeLeaderVotes) {
+        if planted(Bug::ReplyBeforeLeaderVotes) {
             return self.term.on_progress(env.me, env.now(), &progress, None);
         }
         env.send_durably(env.me, Body::Progress(progress));

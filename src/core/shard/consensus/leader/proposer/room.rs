@@ -5,7 +5,6 @@
 use super::term::Term;
 use crate::api::Fault;
 use crate::causality::NodeId;
-use crate::cluster::LayoutSitesExt;
 use crate::shard::consensus::commands::Room;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::POLL_MS;

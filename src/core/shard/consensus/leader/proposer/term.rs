@@ -10,7 +10,7 @@ use crate::causality::{Dot, NodeId};
 use crate::limits::PRIMARY_SILENCE_MS;
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::protocol::consensus::{
@@ -154,7 +154,7 @@ impl Term {
         let silence_ms = PRIMARY_SILENCE_MS + 2 * env.round_trip_ms();
         let is_recent =
             |member: &Member| env.now().ms_since(member.heard.unwrap_or(self.since)) < silence_ms;
-        if planted(ExtraBug::LogLeaderNeverYields) {
+        if planted(Bug::LogLeaderNeverYields) {
             return !self.has_quorum(env, is_recent);
         }
         !self.has_quorum(env, is_recent) || !is_recent(self.member(env.me))
@@ -172,7 +172,7 @@ impl Term {
     pub(crate) fn is_ready_for_joint_ballot(&self, env: &Env<'_, '_>) -> bool {
         let is_ready = |node| self.member(node).status != VoterStatus::NotReady;
         let can_vote = |node| {
-            if planted(ExtraBug::JointBallotBeforeCopy) {
+            if planted(Bug::JointBallotBeforeCopy) {
                 return true;
             }
             let member = self.member(node);

@@ -15,7 +15,7 @@ use crate::api::transaction::Arrival;
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::limits::{BLOCKED_KEYS_MAX, BLOCKED_RENEWAL_MS};
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::CallId;
 use crate::shard::protocol::consensus::Registration;
 use crate::time::Mono;
@@ -159,7 +159,7 @@ impl BlockedClients {
 
     /// Handles a write that leaves a key with `elements` elements for clients to take.
     pub(crate) fn on_write(&mut self, token: Token, elements: usize, now: Mono) {
-        if planted(ExtraBug::WriteWakesNobody) {
+        if planted(Bug::WriteWakesNobody) {
             return;
         }
         self.wake(token, Role::Reader, usize::MAX, now);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::{Caller, Requests, Waiter};
 use crate::api::transaction::Arrival;
-use crate::api::{Command, FaultReason};
+use crate::api::{Command, Fault};
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::marks::sometimes;
@@ -179,7 +179,7 @@ fn interim_answer(env: &Env<'_, '_>, intents: &Intents, waiter: &Waiter) -> Opti
             Done::Reply(Box::new(StepReply::Queued(intent).into_reply()))
         })
     } else if is_late || is_due && may_span {
-        Some(Done::Refused(FaultReason::KeyInUse.into_fault()))
+        Some(Done::Refused(Fault::KeyInUse))
     } else {
         let has_time = !caller.deadline.is_within(now, return_ms(env) - WAIT_MS);
         (is_due && has_time).then_some(Done::Elsewhere(Some(env.me)))

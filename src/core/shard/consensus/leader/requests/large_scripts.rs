@@ -6,8 +6,8 @@
 //! that is large from the start has its time already, and only the other replicas need to be told.
 
 use super::{Caller, Waiter};
+use crate::api::RequestId;
 use crate::api::size::Size;
-use crate::api::{Capability, RequestId};
 use crate::limits::{BATCH_KEYS_MAX, TURN_STEPS};
 use crate::shard::calls::OperationId;
 use crate::shard::consensus::env::Env;
@@ -49,9 +49,7 @@ impl LargeScripts {
 
     /// Extends the deadline of a request that must run again, if the request is large.
     pub(crate) fn prolong(&mut self, env: &mut Env<'_, '_>, waiter: &mut Waiter, ballot: Ballot) {
-        if waiter.job.task.keys().nth(BATCH_KEYS_MAX).is_none() && !waiter.pages.is_large
-            || !env.cx.view.supports(Capability::BusyLeaders)
-        {
+        if waiter.job.task.keys().nth(BATCH_KEYS_MAX).is_none() && !waiter.pages.is_large {
             return;
         }
         let (now, caller) = (env.now(), &mut waiter.caller);
@@ -90,9 +88,7 @@ impl LargeScripts {
     /// Tells the other replicas that the leader is busy, unless it has just done so.
     #[cold]
     pub(crate) fn stay_busy(&mut self, env: &mut Env<'_, '_>, ballot: Ballot) {
-        if !self.is_busy(env.now().plus_ms(BUSY_MS - RENEWAL_MS))
-            && env.cx.view.supports(Capability::BusyLeaders)
-        {
+        if !self.is_busy(env.now().plus_ms(BUSY_MS - RENEWAL_MS)) {
             self.announce(env, ballot);
         }
     }

@@ -8,15 +8,13 @@ use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::collection::paged::read_page;
 use crate::api::transaction::{Listing, Wait};
-use crate::api::{
-    Capability, Command, Fault, FaultReason, InternalReply, Reply, RequestId, Transaction,
-};
+use crate::api::{Command, Fault, InternalReply, Reply, RequestId, Rerun, Transaction};
 use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
 use crate::ordering::SmallMap;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::redis::eval::{BulkBudget, Environment, Stop};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::{add_missing_keys, blindly_set_keys, count_blind_sets};
@@ -75,12 +73,7 @@ impl<'a> Evaluation<'a> {
         let basis = is_offer
             .then(|| objects.iter().map(|(key, object)| KeyBasis::new(key, object)).collect());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
-        let results = RoundResults::new(
-            &replica.results,
-            recent,
-            position,
-            env.cx.view.supports(Capability::RecentResults),
-        );
+        let results = RoundResults::new(&replica.results, recent, position);
         let ballot = replica.highest;
         env.page_cache
             .begin_round(env.partition, Position { ballot, entry: head.id, last: head.last });
@@ -307,7 +300,7 @@ impl<'a> Evaluation<'a> {
         let is_absent = |key| {
             let is_empty =
                 absent::has_nothing_to_delete(self.workspace.object(key)) && !corrupt.contains(key);
-            if planted(ExtraBug::AbsentDeleteNeverWritten) {
+            if planted(Bug::AbsentDeleteNeverWritten) {
                 return is_empty;
             }
             is_empty && !self.unsettled.contains(key)
@@ -315,7 +308,6 @@ impl<'a> Evaluation<'a> {
         absent::may_be_read(job)
             && job.task.keys().all(is_absent)
             && !self.workspace.room.is_short
-            && env.cx.view.supports(Capability::AbsentDeletes)
             && job
                 .task
                 .command()
@@ -379,7 +371,7 @@ impl<'a> Evaluation<'a> {
             let may_read = key.token.partition(quorums.partitions) == partition
                 && self.late_bytes <= Some(LOG_SLOT_BYTES)
                 && (intents.is_idle() || !intents.is_taken(key.token));
-            if planted(ExtraBug::ScriptKeyNotRead) && may_read {
+            if planted(Bug::ScriptKeyNotRead) && may_read {
                 return Some(Object::default());
             }
             if !may_read
@@ -417,7 +409,7 @@ impl<'a> Evaluation<'a> {
         environment: &mut Option<Environment>,
         pages: &mut ColdPages,
     ) -> Option<Reply> {
-        let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
+        let (quorums, partition) = (env.quorums, env.partition);
         match stop {
             Stop::Aborted(fault) => return Some(Reply::Fault(fault)),
             // Waiting for the disk is not the script's work, and takes time.
@@ -426,14 +418,11 @@ impl<'a> Evaluation<'a> {
                 pages.on_cold_run();
                 // The reply would be too long for a run, whose commands would then be repeated.
                 if pages.is_large && transaction.is_run() {
-                    return Some(Reply::Fault(FaultReason::RunTooLong.into_fault()));
+                    return Some(Reply::Fault(Rerun::RunTooLong.into_fault()));
                 }
             }
             Stop::Unlisted => transaction.needs_listing = true,
-            Stop::Missing(keys)
-                if keys[0].token.partition(quorums.partitions) != partition
-                    && view.supports(Capability::SpanningTransactions) =>
-            {
+            Stop::Missing(keys) if keys[0].token.partition(quorums.partitions) != partition => {
                 let keys = transaction.keys.iter().cloned().chain(keys).collect();
                 return Some(Reply::Internal(InternalReply::NeedsPartitions(keys)));
             }
@@ -454,7 +443,7 @@ impl<'a> Evaluation<'a> {
     /// Tells the workspace which keys a transaction overwrites, where timestamps depend on that.
     fn note_sets(&mut self, view: &ShardView, transaction: &Transaction) {
         let mut may_set_blindly = transaction.is_block && view.has_sites();
-        if planted(ExtraBug::BlindSetBackdated) {
+        if planted(Bug::BlindSetBackdated) {
             may_set_blindly = false;
         }
         if (transaction.is_block || transaction.statements.len() > 1)
@@ -536,7 +525,7 @@ impl<'a> Evaluation<'a> {
                 .end_round(env.partition, Position { ballot, entry: head.id, last: head.last });
             return (None, basis);
         }
-        let (window, mut carrier) = results.write(env, workspace);
+        let (window, carrier) = results.write(env, workspace);
         let (before, last, adds) = (head.last, workspace.last(), workspace.adds());
         env.page_cache.end_round(env.partition, Position { ballot, entry: id, last });
         let mut items = workspace.take_items();
@@ -545,12 +534,8 @@ impl<'a> Evaluation<'a> {
                 item.object = reconcile(&item.object, later);
             }
         }
-        if let Some(carrier) =
-            carrier.as_mut().filter(|_| env.cx.view.supports(Capability::SharedPayloads))
-        {
+        if let Some(mut carrier) = carrier {
             unchanged::replies::cut_values(&mut carrier.object.entries[0], &items, env.page_bytes);
-        }
-        if let Some(carrier) = carrier {
             items.push(carrier);
         }
         let head = Head { id, parent: Some(head.id), before, last, window };

@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use super::Round;
 use crate::api::transaction::Listing;
-use crate::causality::{ActorExt, Dot, Entry, NodeId, Object, reconcile};
+use crate::causality::{Dot, Entry, NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
 use crate::ordering::SmallMap;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::consensus::basis::has_version;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::proposer::{Proposer, Term};
@@ -215,7 +215,7 @@ impl MajorityRead {
             quorums.covers_sites(view, ballot, (waiter.caller.node, waiter.job.copies), holds)
         };
         let is_covered = |waiter: &Waiter| covers(waiter, &|node| self.has_answered(node));
-        if planted(ExtraBug::LogReadSkipsSite) {
+        if planted(Bug::LogReadSkipsSite) {
             return true;
         }
         if waiters.iter().all(is_covered) {
@@ -247,7 +247,7 @@ impl MajorityRead {
             return true;
         }
         let changed = self.merge_answers(env, proposer.term.ballot, snapshot);
-        if planted(ExtraBug::LogReadsOnce) {
+        if planted(Bug::LogReadsOnce) {
             return true;
         }
         if changed.is_empty() {

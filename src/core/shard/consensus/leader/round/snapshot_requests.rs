@@ -1,5 +1,6 @@
 //! Opens, reads and closes the snapshots of a log (`snapshots/`) within a round.
 
+use bytes::Bytes;
 use rand::RngExt as _;
 
 use crate::api::collection::paged::{Head, Miss, PageId, StoredPage, read_page};
@@ -59,11 +60,12 @@ pub(super) fn run(
             };
             let entry =
                 found.map(|page| Entry::register(Dot::default(), Hlc(0), page.bytes().clone()));
-            Ok(commands::charge_part(workspace, Read::of(entry.into_iter().collect(), None)))
+            let read = Read::of(entry.into_iter().collect(), None);
+            Ok(commands::charge_part(workspace, (read, Bytes::new())))
         }
         SnapshotAction::Close { id } => {
             env.snapshots.close(partition, *id);
-            Ok(Reply::Count(*id))
+            Ok(Reply::Snapshot(*id))
         }
     }
 }
@@ -88,7 +90,7 @@ fn former_page(
 fn open(env: &mut Env<'_, '_>, extent: Extent) -> Reply {
     let id = env.cx.random.random();
     env.snapshots.open(env.partition, id, extent, env.now());
-    Reply::Count(id)
+    Reply::Snapshot(id)
 }
 
 /// The next changed keys of a bucket. The cursor counts changes, and is 0 after the newest.

@@ -86,26 +86,26 @@ fn a_plain_write_and_two_logged_writes_have_one_order() {
 
 #[test]
 fn the_check_finds_a_broken_rule() {
-    use crate::planted::{self, ExtraBug};
+    use crate::planted::{self, Bug};
     if !planted::AVAILABLE {
         return;
     }
-    let is_found = |bug: ExtraBug| {
+    let is_found = |bug: Bug| {
         let writes = vec![Write::SetWithTtl, Write::Increment];
         let plan = Plan { before: Some(Write::Set), writes, ..PLAN };
-        planted::with(Some(bug.into()), || counterexample(&plan)).is_some()
+        planted::with(Some(bug), || counterexample(&plan)).is_some()
     };
     let bugs = [
-        ExtraBug::FollowerSkipsCheck,
-        ExtraBug::LogWriteTakesOwnTimestamp,
-        ExtraBug::LogLoserOutlivesExpiry,
-        ExtraBug::ReadIgnoresVote,
+        Bug::FollowerSkipsCheck,
+        Bug::LogWriteTakesOwnTimestamp,
+        Bug::LogLoserOutlivesExpiry,
+        Bug::ReadIgnoresVote,
     ];
     assert_eq!(bugs.map(is_found), [true; 4]);
     for delete in [Write::Delete, Write::Flush] {
         let writes = vec![Write::Set, Write::Set, delete];
         let plan = Plan { writes, routes: &ROUTES[..2], ..PLAN };
-        let bug = Some(ExtraBug::RoundNotGuarded.into());
+        let bug = Some(Bug::RoundNotGuarded);
         assert!(
             planted::with(bug, || counterexample(&plan)).is_some(),
             "{delete:?} uncovers a loser"

@@ -22,23 +22,21 @@ fn if_absent(key: &'static str, lines: &str) -> Request {
 #[test]
 fn every_kind_shares_a_commit_wherever_the_common_key_stands() {
     let typed = |command| Request::new(Op::Conditional(Box::new(command)));
-    for level in [5, 6] {
-        let world = &mut cluster(16, 200).at_level(level);
-        let requests = [
-            multi("INCR c | INCR b"),
-            without_multi("EVAL return~redis.call('incr','b') 2 d b"),
-            without_multi("COPY b a REPLACE"),
-            typed(Command::DeleteMany { keys: ["b", "d", "b"].map(Key::plain).to_vec() }),
-            typed(Command::SetMany {
-                items: ["d", "b"].map(|key| Item::new(Key::plain(key), "7")).to_vec(),
-            }),
-            multi("INCR a | INCR b"),
-        ];
-        let replies = in_line(world, requests);
-        assert_eq!(values(&replies[..3]), [numbers([1, 2]), Value::Integer(3), Value::Integer(1)]);
-        assert!(matches!(replies[3], Reply::BatchWritten { count: 1, .. }), "{replies:?}");
-        assert_eq!((value(&replies[5]), counts(world, 0).commits), (numbers([4, 8]), 2));
-    }
+    let world = &mut cluster(16, 200);
+    let requests = [
+        multi("INCR c | INCR b"),
+        without_multi("EVAL return~redis.call('incr','b') 2 d b"),
+        without_multi("COPY b a REPLACE"),
+        typed(Command::DeleteMany { keys: ["b", "d", "b"].map(Key::plain).to_vec() }),
+        typed(Command::SetMany {
+            items: ["d", "b"].map(|key| Item::new(Key::plain(key), "7")).to_vec(),
+        }),
+        multi("INCR a | INCR b"),
+    ];
+    let replies = in_line(world, requests);
+    assert_eq!(values(&replies[..3]), [numbers([1, 2]), Value::Integer(3), Value::Integer(1)]);
+    assert!(matches!(replies[3], Reply::BatchWritten { count: 1, .. }), "{replies:?}");
+    assert_eq!((value(&replies[5]), counts(world, 0).commits), (numbers([4, 8]), 2));
 }
 
 #[test]
@@ -76,18 +74,16 @@ fn a_member_cannot_use_another_members_key_outside_its_scope() {
 fn members_with_request_ids_take_effect_once_however_they_are_retried() {
     let keys = ["c", "d", "f"];
     let request = |index: usize| named(index, multi(&format!("INCR {} | INCR a", keys[index])));
-    for (level, commits) in [(5, 4), (6, 2)] {
-        let world = &mut cluster(16, 200).at_level(level);
-        let first = values(&in_line(world, (0..3).map(request)));
-        assert_eq!(counts(world, 0).commits, commits);
-        let again = in_line(world, (0..3).map(request).chain([multi(FIRST)]));
-        assert_eq!(values(&again[..3]), first);
-        assert_eq!(value(&world.call(1, request(1))), first[1]);
-        let (key, id) = (Key::plain("a"), request(1).request_id.unwrap());
-        let outcome = world.call(2, Request::new(Op::Outcome { key, id }));
-        assert!(matches!(outcome, Reply::Outcome(settled) if settled.known == Known::Applied));
-        assert_eq!(run(world, "INCR a | INCR d"), numbers([7, 2]));
-    }
+    let world = &mut cluster(16, 200);
+    let first = values(&in_line(world, (0..3).map(request)));
+    assert_eq!(counts(world, 0).commits, 2);
+    let again = in_line(world, (0..3).map(request).chain([multi(FIRST)]));
+    assert_eq!(values(&again[..3]), first);
+    assert_eq!(value(&world.call(1, request(1))), first[1]);
+    let (key, id) = (Key::plain("a"), request(1).request_id.unwrap());
+    let outcome = world.call(2, Request::new(Op::Outcome { key, id }));
+    assert!(matches!(outcome, Reply::Outcome(settled) if settled.known == Known::Applied));
+    assert_eq!(run(world, "INCR a | INCR d"), numbers([7, 2]));
 }
 
 #[test]

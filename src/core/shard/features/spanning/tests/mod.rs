@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::api::transaction::{Statement, Wait};
 use crate::api::{
-    Attempt, Command, Consistency, Fault, FaultReason, Op, Outcome, Reply, Request, RequestId,
+    Attempt, Command, Consistency, Fault, Op, Outcome, Reply, Request, RequestId, Rerun,
 };
 use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
@@ -53,9 +53,14 @@ fn without_multi(lines: &str) -> Request {
     request
 }
 
-/// Gives a request an id, with which it joins no group below feature level 6.
+/// Gives a request an id.
 fn named(number: usize, request: Request) -> Request {
     Request { request_id: Some(RequestId((number as u128 + 1) << 64)), ..request }
+}
+
+/// Gives a request an id and a session, with which it joins no group.
+fn ungrouped(number: usize, request: Request) -> Request {
+    Request { session: Some(Box::default()), ..named(number, request) }
 }
 
 fn value(reply: &Reply) -> Value {
@@ -83,12 +88,10 @@ fn open_intents(world: &World) -> usize {
 }
 
 #[test]
-fn a_transaction_beyond_a_batch_needs_level_5_and_then_commits_at_any_consistency() {
+fn a_transaction_beyond_a_batch_commits_at_any_consistency() {
     let names: Vec<String> = (0..=BATCH_KEYS_MAX).map(|number| format!("k{number}")).collect();
     let mut request = multi(&format!("MSET {} v", names.join(" v ")));
     request.level = Consistency::One;
-    let refusal = cluster(16, 200).at_level(4).call(0, request.clone());
-    assert!(matches!(refusal, Reply::Fault(Fault::BatchTooLarge { .. })), "{refusal:?}");
     let mut world = cluster(16, 200);
     value(&world.call(0, request));
     assert_eq!(run(&mut world, "DEL k0 k1 k5000 k10000 k10001"), numbers([4]));
@@ -123,7 +126,7 @@ fn large_collections_and_undeclared_keys_give_the_results_of_one_partition() {
 
 #[test]
 fn fifty_transfers_among_five_keys_finish_although_they_outlast_the_default_timeout() {
-    let mut world = cluster(16, 25_000).at_level(5);
+    let mut world = cluster(16, 25_000);
     let sums = "INCRBY a 0 | INCRBY b 0 | INCRBY c 0 | INCRBY d 0 | INCRBY e 0";
     run(&mut world, sums);
     let (names, mut expected, mut tickets) = (["a", "b", "c", "d", "e"], [0; 5], Vec::new());
@@ -131,7 +134,7 @@ fn fifty_transfers_among_five_keys_finish_although_they_outlast_the_default_time
         let (from, to) = (client % 5, (client + 1 + client % 4) % 5);
         (expected[from], expected[to]) = (expected[from] - amount, expected[to] + amount);
         let lines = format!("DECRBY {} {amount} | INCRBY {} {amount}", names[from], names[to]);
-        tickets.push(world.ask(client / 10, 0, named(client, multi(&lines))));
+        tickets.push(world.ask(client / 10, 0, ungrouped(client, multi(&lines))));
     }
     let due = world.now.mono.plus_ms(SPANNING_TIMEOUT_MS);
     world.open.values_mut().for_each(|open| open.due = due);
@@ -146,11 +149,11 @@ fn fifty_transfers_among_five_keys_finish_although_they_outlast_the_default_time
 
 #[test]
 fn transactions_and_scripts_in_a_slow_line_all_finish() {
-    let (mut world, lines) = (cluster(16, 100_000).at_level(5), "INCR a | INCR b");
+    let (mut world, lines) = (cluster(16, 100_000), "INCR a | INCR b");
     run(&mut world, lines);
     let kinds = [lines, "EVAL redis.call('incr','a')~redis.call('incr','b') 1 a"];
     let tickets: Vec<_> =
-        (0..80).map(|it| world.ask(it % 5, 0, named(it, multi(kinds[it % 2])))).collect();
+        (0..80).map(|it| world.ask(it % 5, 0, ungrouped(it, multi(kinds[it % 2])))).collect();
     let due = world.now.mono.plus_ms(SPANNING_QUEUE_MS_MAX);
     world.open.values_mut().for_each(|open| open.due = due);
     pass(&mut world, SPANNING_TIMEOUT_MS + u64::from(WRITE_TIMEOUT_MS));
@@ -230,7 +233,7 @@ fn a_blocking_command_waits_for_a_locked_key_until_its_own_timeout() {
         world.call(kept[0], Request { left_ms: 2 * WRITE_TIMEOUT_MS, ..request })
     });
     assert!(matches!(value(&patient), Value::Blocked(..)), "{patient:?}");
-    assert_eq!(hurried, Reply::Fault(FaultReason::KeyInUse.into_fault()));
+    assert_eq!(hurried, Reply::Fault(Fault::KeyInUse));
 }
 
 #[test]
@@ -253,7 +256,7 @@ fn a_run_of_scripts_fetches_undeclared_keys_unless_that_takes_many_rounds() {
     run(&mut world, "EVAL for~i=3,20~do~redis.call('set',i,i+1)~end 0");
     let follow = "EVAL redis.call('set','a',redis.call('get',redis.call('get','a'))) 2 a b";
     let reply = world.call(0, without_multi(&[follow; 15].join(" | ")));
-    assert_eq!(reply, Reply::Fault(FaultReason::RunTooLong.into_fault()));
+    assert_eq!(reply, Reply::Fault(Rerun::RunTooLong.into_fault()));
     assert_eq!(run(&mut world, "INCR a"), numbers([4]));
 }
 
@@ -311,14 +314,15 @@ fn a_retry_gets_the_first_result_although_that_has_changed_its_watched_key() {
 }
 
 #[test]
-fn a_batch_that_is_retried_after_the_upgrade_is_not_applied_again() {
+fn a_batch_that_is_retried_at_a_majority_is_not_applied_again() {
     let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
-    let mut world = World::new(1, 3, 1, 3, 16, faults).at_level(4);
+    let mut world = World::new(1, 3, 1, 3, 16, faults);
     let request = Request { request_id: Some(RequestId(1 << 64)), ..multi("SET a 1 | SET b 5") };
     world.oracle.begin(&"1".into(), None);
     world.oracle.begin(&"5".into(), None);
-    let first = value(&world.call(0, request.clone()));
-    let mut world = world.at_level(5);
+    let first = value(&world.call(0, Request { level: Consistency::One, ..request.clone() }));
+    pass(&mut world, 100);
+    assert_eq!(counts(&world, 0).commits, 0);
     assert_eq!(run(&mut world, "INCR a | INCR b"), numbers([2, 6]));
     assert_eq!(value(&world.call(1, Request { attempt: Attempt::Again, ..request })), first);
     assert_eq!(run(&mut world, "INCR a | INCR b"), numbers([3, 7]));

@@ -1,4 +1,4 @@
-//! Counts the members of a collection without sending them, from feature level 5 on.
+//! Counts the members of a collection without sending them.
 //!
 //! Each replica keeps its own count up to date (`replica/partition/member_counts.rs`), and answers
 //! with that and a digest of its dots. If a quorum has the same head and digest, then merging their

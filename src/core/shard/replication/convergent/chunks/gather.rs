@@ -18,7 +18,7 @@ use crate::causality::{NodeId, Object, PartitionClock, merge};
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::ordering::CollectMap;
-use crate::planted::{ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::shard::calls::{
     Call, CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder,
     order,
@@ -228,7 +228,7 @@ impl GatherOp {
         let (partition, quorum) = (self.routing.place.partition, self.quorum(cx.view));
         let (is_joint, round) = (cx.view.joint_replicas(partition).is_some(), &self.round);
         let is_shown = matches!(self.purpose, Purpose::Read(_)) && quorum.is_majority();
-        if planted(ExtraBug::MemberShownBeforeRepair) {
+        if planted(Bug::MemberShownBeforeRepair) {
             return self.take(cx, page);
         }
         if !is_shown || !is_joint && round.pages().all(|answer| answer.has_all_of(&page)) {

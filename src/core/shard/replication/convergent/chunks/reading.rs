@@ -11,7 +11,7 @@ use crate::api::convergent::chunks::{Wanted, members_in, searchable, with_member
 use crate::api::convergent::entries::{merged, shown_kind};
 use crate::api::convergent::spans::{Size, Spans, is_split};
 use crate::api::shown::shown;
-use crate::api::{Capability, Command, Download, Fault, Op, Read, Reply, Request};
+use crate::api::{Command, Download, Fault, Op, Read, Reply, Request};
 use crate::causality::{Dot, Entry, Object, encode_context};
 use crate::hash::PartitionId;
 use crate::limits::{COLLECTION_PART_BYTES, HIT_COLLECTION_BYTES_MAX, WHOLE_COLLECTION_BYTES_MAX};
@@ -37,7 +37,7 @@ pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: &Request) -> 
     Quorum::of_read(cx.view, request, &place.replica_set)?;
     let (reading, progress) = if let Command::GetMembers(read) = &**command {
         let mut progress = plan(&read.wanted);
-        if read.wanted == Wanted::Length && cx.view.supports(Capability::ChunkCounts) {
+        if read.wanted == Wanted::Length {
             progress.counting = Some(Counting::default());
         }
         (Reading::Members(read.wanted.clone()), progress)
@@ -99,9 +99,9 @@ impl Reading {
         Routing { origin, place }: Routing,
         found: Result<GatherProgress, Fault>,
     ) {
-        let read = found.and_then(|found| self.show(found, place.partition, cx.now.unix_ms));
+        let reply = found.and_then(|found| self.show(found, place.partition, cx.now.unix_ms));
         // Every replica has sent only what is durable.
-        cx.answer(origin, Seq(0), read.map_or_else(Reply::Fault, Reply::Read));
+        cx.answer(origin, Seq(0), reply.unwrap_or_else(Reply::Fault));
     }
 
     fn show(
@@ -109,26 +109,32 @@ impl Reading {
         mut found: GatherProgress,
         partition: PartitionId,
         unix_ms: u64,
-    ) -> Result<Read, Fault> {
+    ) -> Result<Reply, Fault> {
         let (spans, vector_clock) = (Spans::of(&found.head), found.head.vector_clock());
         let mut context = encode_context(partition, &found.head.cover()).into();
         found.head.hide_expired(unix_ms);
         let is_split = is_split(&found.head);
         let next = found.range.as_ref().and_then(|range| range.next).filter(|_| is_split);
+        let mut part_cursor = None;
         if let Self::Part(witness) = self {
             if witness.is_some_and(|dot| !is_split || !spans.is_live(dot)) {
                 return Err(bad_cursor());
             }
             let cursor: Option<Cursor> = next.zip(witness.or(spans.witness()));
             let encoded = cursor.and_then(|cursor| postcard::to_stdvec(&cursor).ok());
-            context = encoded.map(Bytes::from).unwrap_or_default();
+            part_cursor = Some(encoded.map(Bytes::from).unwrap_or_default());
+            context = Bytes::new();
         } else if let Self::Members(Wanted::Page { .. }) = self {
             context = next.unwrap_or(0).to_string().into();
         }
         let unsettled = std::mem::take(&mut found.seen);
         let siblings =
             if is_split { Vec::from_iter(self.entry(found)?) } else { shown(&found.head) };
-        Ok(Read { siblings, context, vector_clock, unsettled, merge: None })
+        let read = Read { siblings, context, vector_clock, unsettled, merge: None };
+        Ok(match part_cursor {
+            Some(next) => Reply::Part { read: Box::new(read), next },
+            None => Reply::Read(read),
+        })
     }
 
     /// The value of a split collection; `None` if concurrent removals have left no member.

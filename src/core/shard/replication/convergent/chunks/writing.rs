@@ -15,7 +15,7 @@ use crate::api::convergent::Edit;
 use crate::api::convergent::chunks::{chunk_key, chunk_of, members_in, number_at, with_members};
 use crate::api::convergent::spans::{Size, Spans, is_span, is_split, tallied};
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Consistency, ConvergentWrite, Fault, Op, Request};
+use crate::api::{Consistency, ConvergentWrite, Fault, Op, Request};
 use crate::causality::{Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::WHOLE_COLLECTION_BYTES_MAX;
@@ -71,7 +71,6 @@ pub(crate) fn needs_chunks(cx: &Context<'_>, edit: &Edit, head: &Object) -> bool
     names > 0
         && !edit.is_removal()
         && bytes + names * ENTRY_BYTES_MAX > cx.partitions.chunked.head_bytes_max()
-        && cx.view.supports(Capability::ConvergentChunks)
 }
 
 fn reads_all(edit: &Edit) -> bool {
@@ -132,7 +131,7 @@ impl Writing {
         let mut gathered = Box::<Gathered>::default();
         match (found, self.fallback.filter(|_| self.request.left_ms > 0)) {
             (Ok(progress), _) => gathered.progress = progress,
-            (Err(Fault::Unavailable { .. }), Some(head)) => gathered.progress.head = head,
+            (Err(fault), Some(head)) if fault.is_unavailable() => gathered.progress.head = head,
             (Err(fault), _) => return cx.fail(routing.origin, fault),
         }
         pre_read::resume(cx, routing, self.request, Asked::Chunks(gathered));
