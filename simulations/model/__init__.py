@@ -1,0 +1,1 @@
+"""An executable model of the planned default consistency protocol. The README states its rules."""
