@@ -60,6 +60,17 @@ CONTROLS = [
         1302,
     ),
     Control(
+        "stamp-again-with-new-context",
+        Rules(keep_first_context=False),
+        _calm(
+            script="set:a:1 set:a:1 set:a:0 get:a:1 | get:a:0 set:a:0",
+            skew=300,
+            stragglers=0.15,
+            stalls=0.1,
+        ),
+        4755,
+    ),
+    Control(
         "refused-duplicate-accepted",
         Rules(refuse_duplicates=False),
         _calm(

@@ -11,6 +11,8 @@ class Rules:
     """A peer refuses the first Replicate of a SET that would lose there."""
     await_all_refusals: bool = True
     """The leader stamps a SET again only if every peer that it asked has refused."""
+    keep_first_context: bool = True
+    """A SET that is stamped again replaces only its first version and what that had replaced."""
     refuse_duplicates: bool = True
     """A refusal also holds for a duplicate of the refused message."""
     hide_open_writes: bool = True

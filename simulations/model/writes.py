@@ -35,7 +35,10 @@ def lead_set(
     floor = yield from _replicate(cluster, node, write, rules.tentative)
     if floor is not None:
         cluster.reached["a SET was stamped again"] += 1
-        write = _stamp(cluster, node, values, floor, request_id)
+        # The leader may by now have a later tentative write. If this one replaced it, a peer would
+        # acknowledge its known dot, although neither had to outrank what preceded that later write.
+        context = write.items[key].context if rules.keep_first_context else None
+        write = _stamp(cluster, node, values, floor, request_id, context)
         yield from _replicate(cluster, node, write, False)
 
 
