@@ -8,7 +8,7 @@ from .controls import CONTROLS, Control
 from .rules import Rules
 from .simulation import Outcome, play
 
-HISTORIES = 2000
+HISTORIES = 3000
 HISTORIES_PER_CONTROL = 20
 
 RARE_PATHS = (

@@ -42,12 +42,12 @@ _RETRY_BESIDE_A_SLOW_SET = _calm(
 
 CONTROLS = [
     # None of the planned rules.
-    Control("quorum-alone", _QUORUM_ALONE, _calm(skew=0, mix="set get get"), 10),
-    Control("strict-alone-set", _STRICT_ALONE, _calm(mix="set get"), 3),
-    Control("strict-alone-mget", _STRICT_ALONE, _calm(skew=0, mix="set mget"), 12),
-    Control("strict-alone-pipeline", _STRICT_ALONE, _calm(skew=0, mix="run get get"), 2),
+    Control("quorum-alone", _QUORUM_ALONE, _calm(skew=0, mix="set get get"), 20),
+    Control("strict-alone-set", _STRICT_ALONE, _calm(mix="set get"), 12),
+    Control("strict-alone-mget", _STRICT_ALONE, _calm(skew=0, mix="set mget"), 14),
+    Control("strict-alone-pipeline", _STRICT_ALONE, _calm(skew=0, mix="run get get"), 14),
     # SET and GET on three replicas.
-    Control("no-tentative-write", Rules(tentative=False), _calm(mix="set get"), 7),
+    Control("no-tentative-write", Rules(tentative=False), _calm(mix="set get"), 12),
     Control(
         "stamp-again-after-one-refusal",
         Rules(await_all_refusals=False),
@@ -82,14 +82,19 @@ CONTROLS = [
         ),
         6182,
     ),
-    Control("open-writes-shown", Rules(hide_open_writes=False), _calm(mix="set get get"), 151),
+    Control("open-writes-shown", Rules(hide_open_writes=False), _calm(mix="set get get"), 221),
     Control(
         "reply-before-own-fsync",
         Rules(await_own_fsync=False),
         _calm(mix="set get", overlap=True, power_loss=0.5, timeout=200),
-        45,
+        121,
     ),
-    Control("no-write-back", Rules(write_back=False, read_again=False), {"mix": "set get get"}, 37),
+    Control(
+        "no-write-back",
+        Rules(write_back=False, read_again=False),
+        {"mix": "set get get"},
+        273,
+    ),
     Control(
         "no-second-read",
         Rules(read_again=False),
@@ -97,8 +102,8 @@ CONTROLS = [
         881,
     ),
     # Several keys, and the log.
-    Control("mget-collects-once", Rules(collect_twice=False), _calm(mix="set mget"), 6),
-    Control("mget-asks-only-a-peer", Rules(confirm_local_copy=False), _calm(mix="set mget"), 592),
+    Control("mget-collects-once", Rules(collect_twice=False), _calm(mix="set mget"), 7),
+    Control("mget-asks-only-a-peer", Rules(confirm_local_copy=False), _calm(mix="set mget"), 2753),
     Control(
         "mget-misses-a-delete",
         Rules(confirm_absence=False),
@@ -109,14 +114,14 @@ CONTROLS = [
         ),
         340,
     ),
-    Control("mset-as-a-batch", Rules(mset="batch"), _calm(mix="mset mget get", crashes=5), 52),
+    Control("mset-as-a-batch", Rules(mset="batch"), _calm(mix="mset mget get", crashes=5), 72),
     Control(
         "run-holds-no-keys",
         Rules(run_holds_keys=False),
         _calm(script="run:b:1 | set:a:0 get:b:0"),
         46,
     ),
-    Control("run-ignores-locks", Rules(run_respects_locks=False), _calm(mix="run mset swap"), 3),
+    Control("run-ignores-locks", Rules(run_respects_locks=False), _calm(mix="run mset swap"), 19),
     Control(
         "refused-run-forced",
         Rules(withdraw_runs=False),
@@ -130,8 +135,13 @@ CONTROLS = [
         750,
     ),
     # Five replicas.
-    Control("five-no-pre-read", Rules(pre_read="none"), _calm(5, 5, mix="set get"), 1),
-    Control("five-pre-read-of-two", Rules(pre_read="two replicas"), _calm(5, 5, mix="set get"), 63),
+    Control("five-no-pre-read", Rules(pre_read="none"), _calm(5, 5, mix="set get"), 12),
+    Control(
+        "five-pre-read-of-two",
+        Rules(pre_read="two replicas"),
+        _calm(5, 5, mix="set get"),
+        142,
+    ),
     Control(
         "five-mget-trusts-local-copy",
         Rules(local_copy_needs_three=False),
@@ -149,13 +159,13 @@ CONTROLS = [
         "forward-handled-twice",
         Rules(drop_duplicate_forwards=False),
         _calm(5, mix="set get", duplicates=0.4),
-        5,
+        6,
     ),
     Control(
         "failover-without-id",
         Rules(failover_needs_id=False),
         _calm(5, mix="set get", failover=0),
-        1,
+        2,
     ),
     Control(
         "failover-as-first-attempt",
@@ -164,7 +174,7 @@ CONTROLS = [
         0,
     ),
     # The first attempt of a SET with an id.
-    Control("id-without-pre-read", Rules(id_needs_pre_read=False), _calm(mix="set+ set get"), 12),
+    Control("id-without-pre-read", Rules(id_needs_pre_read=False), _calm(mix="set+ set get"), 60),
     Control(
         "pre-read-without-write-back",
         Rules(pre_read_writes_back=False),
@@ -175,18 +185,18 @@ CONTROLS = [
         "pre-read-ignores-marker",
         Rules(pre_read_heeds_marker=False),
         _calm(mix="set+ set get"),
-        6,
+        7,
     ),
     Control(
         "attempt-replaces-leaders-copy",
         Rules(replace_only_pre_read=False),
         _calm(mix="set+ set get"),
-        7,
+        52,
     ),
     # Retries.
-    Control("retry-as-plain-write", Rules(retry_uses_log=False), _calm(mix="set+ get"), 1),
-    Control("retry-takes-no-lock", Rules(retry_locks=False), _calm(mix="set+ set get"), 144),
-    Control("retry-always-writes", Rules(retry_finds_attempt=False), _calm(mix="set+ get"), 83),
+    Control("retry-as-plain-write", Rules(retry_uses_log=False), _calm(mix="set+ get"), 7),
+    Control("retry-takes-no-lock", Rules(retry_locks=False), _calm(mix="set+ set get"), 698),
+    Control("retry-always-writes", Rules(retry_finds_attempt=False), _calm(mix="set+ get"), 353),
     Control("retry-leaves-no-marker", Rules(retry_leaves_marker=False), _calm(mix="set+ get"), 0),
     Control(
         "write-back-ignores-locks",
@@ -207,6 +217,6 @@ CONTROLS = [
         ),
         5104,
     ),
-    Control("crash-forgets-ids", Rules(durable_ids=False), _calm(mix="set+ get", crashes=5), 315),
+    Control("crash-forgets-ids", Rules(durable_ids=False), _calm(mix="set+ get", crashes=5), 515),
     Control("log-forgets-results", Rules(log_keeps_results=False), _calm(mix="swap+ get"), 0),
 ]

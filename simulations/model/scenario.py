@@ -43,7 +43,7 @@ class Scenario:
     nodes: int
     replicas: int
     mix: str
-    """The commands from which three clients draw six each. A `+` gives a command a request id."""
+    """The commands from which the clients draw. A `+` gives a command a request id."""
     skew: float
     """The most by which a clock is wrong."""
     stragglers: float

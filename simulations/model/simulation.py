@@ -15,8 +15,8 @@ from .rules import Rules
 from .scenario import NO_FAULTS, Scenario, draw
 from .versions import KEYS
 
-CLIENTS = 3
-COMMANDS_PER_CLIENT = 6
+SIZES = ((3, 6), (3, 3), (4, 2), (4, 3))
+"""Clients, and commands for each. In a short history, fewer later writes cover a mistake up."""
 
 
 class Outcome(NamedTuple):
@@ -66,7 +66,8 @@ def play(seed: int, rules: Rules, fixed: Mapping[str, Any]) -> Outcome:
 def _commands(scenario: Scenario, rng: Random) -> list[list[str]]:
     if scenario.script:
         return [it.split() for it in scenario.script.split("|")]
-    return [rng.choices(scenario.mix.split(), k=COMMANDS_PER_CLIENT) for _ in range(CLIENTS)]
+    clients, length = rng.choice(SIZES)
+    return [rng.choices(scenario.mix.split(), k=length) for _ in range(clients)]
 
 
 def _schedule_disturbances(cluster: Cluster, keys: tuple[str, ...]) -> None:
