@@ -103,7 +103,7 @@ fn wait_fails_while_any_member_is_down_and_a_minority_confirms_nothing() {
         refuse(&nodes[0], line, "2 of the 3 voters must agree");
     }
     let create = json!({"cmd": "BUCKET_CREATE", "bucket": "carts", "timeout_ms": 200});
-    assert_eq!(nodes[0].json().call(&create)["code"], "outcome_unknown");
+    assert_eq!(nodes[0].json().call(&create)["code"], "unavailable");
     nodes[1..].iter_mut().for_each(Node::start);
     assert_eq!(settle(&nodes[0], 3)["copies"], 3);
 }
