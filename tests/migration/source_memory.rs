@@ -52,7 +52,9 @@ fn a_redis_at_95_percent_of_its_memory_evicts_no_key_and_refuses_no_write() {
         send(&mut redis, [format!("CONFIG SET maxmemory {limit}")]);
         let url = url(&source) + if is_full() { "" } else { "/0" };
         thread::scope(|scope| {
-            let copy = scope.spawn(|| expect_exit(0, &import(&node, &url, &[])));
+            let copy = scope.spawn(|| {
+                has(&expect_exit(1, &import(&node, &url, &[])), "any writes that Redis took");
+            });
             while !copy.is_finished() {
                 send(&mut redis, ["SET beat 1"]);
                 let_pass(Duration::from_millis(2));
