@@ -95,7 +95,6 @@ fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
     assert_reaches(
         "tiny_leases_and_tables",
         &[
-            "the reading of a peer's clock was too old to date a write",
             "a lease of functions had ended",
             "a lease of subscriptions had ended",
             "a lease of tracked keys timed out",

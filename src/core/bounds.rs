@@ -93,8 +93,6 @@ bounds! {
     /// How far the log backdates its values. An older plain write that it missed becomes a loser,
     /// and the outcome of its retries is unknown.
     BackdatingMs = "backdating_ms", 15_000, crate::limits::TIMEOUT_MS_MAX as u64;
-    /// How long a node relies on its reading of a peer's clock. Then writes first read a majority.
-    ClockLeaseMs = "clock_lease_ms", 1_500, 3_000;
     /// The context entries that a small value keeps after a rebuild. With more, it is rewritten
     /// without those that the partition's clock covers.
     ContextEntries = "context_entries", 1, 16;

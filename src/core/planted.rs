@@ -346,6 +346,10 @@ bugs! {
     ValueFreedWithVote = "value-freed-with-vote",
     /// A plain write is timestamped by its leader's own wall clock, however slow. K1.
     SetTrustsOwnClock = "set-trusts-own-clock",
+    /// A peer accepts a tentative write that loses against its own version. K1.
+    OutrankedWriteAccepted = "outranked-write-accepted",
+    /// The leader of a tentative write shows it before a peer has accepted it. K1.
+    TentativeWriteShown = "tentative-write-shown",
     /// The health of a node ignores that a bucket is paused. HC1.
     HealthIgnoresPause = "health-ignores-pause",
     /// A write does not wake the clients that are blocked on its key. M6.

@@ -59,8 +59,6 @@ pub struct ClockRange {
     /// The slowest one in milliseconds, if any has been read accurately.
     pub(crate) slowest_ms: Option<i64>,
     pub(crate) median: MedianClock,
-    /// Every reachable member has read its clock after this time; `None` if there is none to ask.
-    pub(crate) read_since: Option<Mono>,
 }
 
 /// The latest time that a majority of the known wall clocks has reached, the local one included.

@@ -62,8 +62,6 @@ pub(crate) struct Clocks {
     slowest_ms: Option<i64>,
     /// The median that the shards know of.
     median: MedianClock,
-    /// The same for the time of the oldest reading.
-    read_since: Option<Mono>,
     /// The clocks of the last round, until the shell has passed them on.
     new_range: Option<ClockRange>,
     /// Changed round-trip times, until the shell has passed them on.
@@ -74,8 +72,6 @@ pub(crate) struct Clocks {
 struct Peer {
     /// When the peer was last asked; only the answer to that question counts.
     asked: Option<Mono>,
-    /// When the last question that it has answered was asked.
-    answered: Mono,
     /// The origin of the peer's clock in milliseconds, and the time of that reading.
     reading: Option<(i64, Mono)>,
     round_trip: Samples,
@@ -96,7 +92,6 @@ impl Clocks {
             fastest_us: None,
             slowest_ms: None,
             median: MedianClock::default(),
-            read_since: None,
             new_range: None,
             new_round_trips: None,
         }
@@ -111,7 +106,6 @@ impl Clocks {
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.asked == Some(asked)) else {
             return;
         };
-        peer.answered = asked;
         peer.round_trip.add(now.ms_since(asked));
         let read_us = i64::try_from(unix_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
         self.fastest_us = self.fastest_us.max(Some(read_us.saturating_sub_unsigned(now.0)));
@@ -162,12 +156,10 @@ impl Clocks {
         }
         self.next_round = now.plus_ms(ROUND_MS);
         self.peers.retain(|node, _| roles.contains_key(node));
-        let mut read_since = None;
         let mut requests = 0;
         let most = REQUESTS_MAX.max((roles.len() as u64).div_ceil(INTERVAL_MS / ROUND_MS));
         for &node in roles.keys().filter(|&&node| node != cx.me && cx.links.reaches(node)) {
             let peer = self.peers.entry(node).or_default();
-            read_since = Some(peer.answered.min(read_since.unwrap_or(now)));
             let is_due = peer.asked.is_none_or(|at| now.ms_since(at) >= INTERVAL_MS);
             if is_due && requests < most {
                 requests += 1;
@@ -178,7 +170,7 @@ impl Clocks {
         let origins = self.origins(cx);
         let mut sorted: Vec<i64> = origins.values().copied().collect();
         sorted.order_by(Ord::cmp);
-        self.update_range(&sorted, read_since);
+        self.update_range(&sorted);
         self.update_check(cx, &sorted);
         self.update_round_trips(cx);
         self.update_report(cx, &origins);
@@ -186,8 +178,8 @@ impl Clocks {
 
     /// Sends the shards the range of clocks after new answers. It also does so without any if a
     /// member with a slower clock is reachable again, because leaders must backdate from its clock,
-    /// and if the median or the time of the oldest reading has moved.
-    fn update_range(&mut self, origins: &[i64], read_since: Option<Mono>) {
+    /// and if the median has moved.
+    fn update_range(&mut self, origins: &[i64]) {
         let (slowest_ms, median) = (origins.first().copied(), MedianClock::of(origins));
         let is_slower = |ms: i64| {
             self.slowest_ms.is_none_or(|told| ms.saturating_add_unsigned(CHANGE_MS_MIN) < told)
@@ -196,13 +188,12 @@ impl Clocks {
         let fastest_us = self.fastest_us.take().or(unanswered);
         if fastest_us.is_some() {
             self.slowest_ms = slowest_ms;
-        } else if median.is_near(self.median, CHANGE_MS_MIN) && read_since == self.read_since {
+        } else if median.is_near(self.median, CHANGE_MS_MIN) {
             return;
         }
-        (self.median, self.read_since) = (median, read_since);
+        self.median = median;
         let fastest_us = fastest_us.unwrap_or(i64::MIN);
-        self.new_range =
-            Some(ClockRange { fastest_us, slowest_ms: self.slowest_ms, median, read_since });
+        self.new_range = Some(ClockRange { fastest_us, slowest_ms: self.slowest_ms, median });
     }
 
     fn update_round_trips(&mut self, cx: &mut Context) {
@@ -400,9 +391,9 @@ mod tests {
     #[test]
     fn the_shards_stop_following_the_clock_of_a_member_that_has_gone() {
         let mut clocks = Clocks::new(Mono(0));
-        clocks.update_range(&[-900_000], None);
+        clocks.update_range(&[-900_000]);
         assert_eq!(clocks.take_range().unwrap().median, MedianClock::of(&[-900_000]));
-        clocks.update_range(&[], None);
+        clocks.update_range(&[]);
         assert_eq!(clocks.take_range().unwrap().median, MedianClock::default());
     }
 
@@ -423,7 +414,7 @@ mod tests {
         let mut clocks = Clocks::new(Mono(0));
         let mut round = |fastest_us, slowest_ms| {
             clocks.fastest_us = fastest_us;
-            clocks.update_range(&[slowest_ms], None);
+            clocks.update_range(&[slowest_ms]);
             clocks.take_range().and_then(|range| range.slowest_ms)
         };
         assert_eq!(round(Some(0), -900_000), Some(-900_000));

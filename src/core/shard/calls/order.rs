@@ -103,13 +103,18 @@ pub(crate) fn for_search(
     offers.iter().max_by_key(|&(&node, ids)| (view.is_me(node), ids.len())).map(|(&node, _)| node)
 }
 
+/// Whether a node's circuit is open.
+#[inline]
+pub(crate) fn is_unresponsive(cx: &Context<'_>, node: NodeId) -> bool {
+    cx.latency.is_unresponsive(node, cx.now.mono)
+}
+
 /// The nearest other replica whose circuit is closed.
 #[inline]
 pub(crate) fn responsive_peer(cx: &Context<'_>, quorum: Quorum<'_>) -> Option<NodeId> {
     let (view, mut far) = (cx.view, None);
     for node in quorum.members() {
-        if view.is_me(node) || !view.reaches(node) || cx.latency.is_unresponsive(node, cx.now.mono)
-        {
+        if view.is_me(node) || !view.reaches(node) || is_unresponsive(cx, node) {
             continue;
         }
         if view.is_near(node) {

@@ -13,7 +13,7 @@ use crate::api::{Holding, Reply, Request};
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::Token;
 use crate::limits::PARKED_INPUTS_MAX;
-use crate::shard::protocol::{Message, Nack, Origin, ReadAnswer, Recollection, Seq, Ticket};
+use crate::shard::protocol::{Message, Nack, Origin, Recollection, Seq, Ticket};
 use crate::time::Mono;
 
 /// An input that can be run again.
@@ -60,6 +60,11 @@ pub(crate) struct WaitQueues {
     /// Client requests queued behind a write that must read from other replicas first. Peer
     /// messages never wait here, because replicas read from one another.
     pub(crate) behind: Parked,
+    /// Reads of keys that a tentative write hides. Merges never wait here, because the peers must
+    /// be able to judge one another's writes.
+    pub(crate) unaccepted: Parked,
+    /// Whether such a key has been released since the logs last looked. They wait outside the queue.
+    pub(crate) has_revealed: bool,
     /// Tokens released in this step, each with the queue whose inputs are to run.
     pub(crate) freed: VecDeque<(Token, Queue)>,
 }
@@ -71,6 +76,8 @@ pub(crate) enum Queue {
     Record,
     /// [`WaitQueues::behind`].
     PreRead,
+    /// [`WaitQueues::unaccepted`].
+    Acceptance,
 }
 
 impl WaitQueues {
@@ -78,6 +85,29 @@ impl WaitQueues {
         match queue {
             Queue::Record => &mut self.parked,
             Queue::PreRead => &mut self.behind,
+            Queue::Acceptance => &mut self.unaccepted,
+        }
+    }
+
+    /// Removes an input that has timed out.
+    pub(crate) fn take_due(&mut self, now: Mono) -> Option<Waiting> {
+        let queues = [&mut self.parked, &mut self.behind, &mut self.unaccepted];
+        queues.into_iter().find_map(|queue| queue.take_due(now))
+    }
+
+    /// Notes that a reader waits for a hidden key, so that no further write hides it.
+    pub(crate) fn await_acceptance(&mut self, token: Token) {
+        if !self.unaccepted.is_held(token) {
+            self.unaccepted.hold(token);
+        }
+    }
+
+    /// Releases the readers of a key that is no longer hidden.
+    #[inline]
+    pub(crate) fn reveal(&mut self, token: Token) {
+        if self.unaccepted.blocks(token) && self.unaccepted.release(token) {
+            self.freed.push_back((token, Queue::Acceptance));
+            self.has_revealed = true;
         }
     }
 
@@ -284,9 +314,7 @@ pub(crate) fn refuse_message(cx: &mut Context<'_>, from: NodeId, message: &Messa
         Message::Replicate { call, .. }
         | Message::ReplicateBatch { call, .. }
         | Message::Hint { call, .. } => Message::ReplicateAck { call, refusal: Some(why) },
-        Message::Read { call, .. } => {
-            Message::ReadReply { call, answer: ReadAnswer::Refused(why), witness: None }
-        }
+        Message::Read { call, .. } => Message::refused_read(call, why),
         Message::Page { call, .. } => no_page(call),
         Message::Listing(ref ask) if ask.answered_call().is_none() => no_page(ask.call),
         Message::Chunks(ref request) => no_page(request.call),

@@ -2,7 +2,7 @@
 
 use super::context::Context;
 use crate::api::{Expiry, Fault, Op};
-use crate::hash::Key;
+use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::replica::Duty;
@@ -15,7 +15,9 @@ impl Context<'_> {
         if planted(Bug::SetTrustsOwnClock) {
             return hlc;
         }
-        hlc.max(self.clocks.write.read(self.now))
+        let above_all = Hlc(self.partitions.newest_timestamp.0.saturating_add(1));
+        let hlc = hlc.max(self.clocks.write.read(self.now));
+        if self.holds_future_timestamp() { hlc } else { hlc.max(above_all) }
     }
 
     /// Takes the timestamp of a replicated write. Returns whether it is near the wall clock.
@@ -24,12 +26,12 @@ impl Context<'_> {
         self.clocks.hybrid.observe(hlc, self.now)
     }
 
-    /// Whether a write of this key must read a majority to be sure of having the latest timestamp.
-    pub(crate) fn is_timestamp_uncertain(&self, key: &Key) -> bool {
-        if planted(Bug::SetTrustsOwnClock) {
-            return false;
-        }
-        self.clocks.write.is_unsure(self.now.mono) && self.view.orders_writes(key)
+    /// Whether this shard has stored a timestamp that is too far ahead to be followed. Otherwise
+    /// [`Context::timestamp`] outranks every value that the shard holds.
+    #[inline]
+    pub(crate) fn holds_future_timestamp(&self) -> bool {
+        let latest_ms = self.now.unix_ms.saturating_add(CLOCK_SKEW_MS_MAX);
+        self.partitions.newest_timestamp.unix_ms() > latest_ms
     }
 
     /// Refuses to lead a write that depends on a suspect clock. Another replica may lead it.

@@ -154,6 +154,10 @@ impl Env<'_, '_> {
     }
 
     fn fetch_up_to(&mut self, key: &Key, full_up_to: u32) -> Fetch<Object> {
+        if serve::must_await_acceptance(self.cx, self.partition, key.token) {
+            self.is_stalled = true;
+            return Fetch::Waiting;
+        }
         match serve::read_local(self.cx, self.partition, key, full_up_to, true) {
             Local::Answer(ReadAnswer::Object(object), _) => Fetch::Found(object),
             Local::Answer(..) => Fetch::Corrupt,

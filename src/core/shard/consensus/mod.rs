@@ -54,12 +54,12 @@
 //! 2. The leader checks its copy against a majority, so it sees every plain write that was
 //!    acknowledged before those that it acts on.
 //! 3. A value from the log inherits the timestamp of the version that it replaces, raised to a
-//!    minute ago if it is older. So a plain write that the log missed wins, unless it had already
-//!    lost to that version. The loser stays hidden when the winner expires. If the slowest clock is
-//!    more than `CLOCK_SKEW_MS_MAX` behind, that clock measures the minute.
+//!    minute ago on the slowest clock if it is older. So a plain write that the log missed wins,
+//!    unless it had already lost to that version. The loser stays hidden when the winner expires.
 //! 4. A replica or coordinator that has not learned an entry's fate asks after `LOG_QUIET_MS`, and
 //!    a replica also after a restart.
-//! 5. Plain writes are timestamped by the fastest clock, so a later one wins through any node.
+//! 5. A plain write at `strict` is timestamped above what a majority holds, so a later one wins
+//!    through any node (`replication/write/tentative.rs`). Weaker levels trust the fastest clock.
 //! 6. A delete that bypasses the log also removes the values of the rounds that are under way
 //!    (`causality/rounds.rs`).
 //! 7. A plain write that a delete has missed is acknowledged only after it (`leader/guard.rs`).
@@ -67,10 +67,6 @@
 //! `tests/exhaustive/` checks these rules.
 //!
 //! Expiry is not decided by consensus: the leader judges it by its own clock.
-//!
-//! Timestamps order plain writes with the log. The alternative, to write a SET again when it turns
-//! out to have lost, would need no clocks. But a conditional write could see the SET in between,
-//! and the SET would then take effect twice.
 
 mod absent;
 mod basis;
@@ -225,7 +221,7 @@ impl Consensus {
         has_writes
     }
 
-    /// A record has come from the disk.
+    /// A record has come from the disk, or a tentative write no longer hides one.
     pub(crate) fn on_fetched(&mut self) {
         self.due.extend(mem::take(&mut self.stalled));
         self.client.finisher.on_fetched();

@@ -139,6 +139,9 @@ impl Features {
         self.reads.work(cx);
         self.pages.work(cx, units);
         self.run_loopback(cx);
+        if std::mem::take(&mut cx.queues.has_revealed) {
+            self.consensus.on_fetched();
+        }
         self.run_consensus(cx);
         if std::mem::take(&mut cx.partitions.has_unlocked) {
             self.consensus.watch_locked(cx);
@@ -212,9 +215,7 @@ impl Features {
     #[inline(never)]
     fn on_tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
-        while let Some(waiting) =
-            cx.queues.parked.take_due(now).or_else(|| cx.queues.behind.take_due(now))
-        {
+        while let Some(waiting) = cx.queues.take_due(now) {
             sometimes!("a parked input timed out");
             if let Waiting::Part { batch } = waiting {
                 self.locks.refuse_part(cx, batch, Nack::Expired);
@@ -489,7 +490,6 @@ impl Features {
     /// Tells every feature of the view that has just replaced `before`.
     fn on_view(&mut self, cx: &mut Context<'_>, before: Option<&View>, view: &View) {
         let is_lost = self.ownership.notice_data_loss(view);
-        cx.clocks.write.on_view(before, view, cx.now.mono);
         let was_checking_rollback =
             before.is_some_and(|view| view.recall == RollbackStatus::Asking);
         let is_checking_rollback = view.recall == RollbackStatus::Asking;

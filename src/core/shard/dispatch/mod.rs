@@ -219,6 +219,7 @@ impl Shard {
             self.shared.operations.deadline(),
             self.shared.queues.parked.deadline(),
             self.shared.queues.behind.deadline(),
+            self.shared.queues.unaccepted.deadline(),
             self.shared.held.deadline,
             self.features.disk_queue.deadline(),
             self.features.batch_logs.deadline(),
@@ -252,6 +253,7 @@ impl Shard {
             || self.features.consensus.has_work()
             || !self.shared.partitions.torn.is_empty()
             || self.shared.partitions.has_unlocked
+            || self.shared.queues.has_revealed
                 && !(self.shared.held.queue.is_empty()
                     && self.shared.partitions.newly_locked.is_empty())
     }
@@ -299,6 +301,7 @@ impl Shard {
             self.shared.operations.len() + jobs,
             self.shared.queues.parked.len()
                 + self.shared.queues.behind.len()
+                + self.shared.queues.unaccepted.len()
                 + self.shared.held.queue.len(),
         )
     }
@@ -362,11 +365,6 @@ impl Shard {
     pub(crate) fn report_clocks(&mut self, range: ClockRange) {
         self.shared.clocks.write.report(range);
         self.shared.clocks.median = range.median;
-    }
-
-    #[cfg(test)]
-    pub(crate) fn settle_write_clock(&mut self) {
-        self.shared.clocks.write.settle();
     }
 
     /// Compares all contents with the other replicas soon, because a log may have forked.

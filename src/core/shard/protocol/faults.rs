@@ -35,7 +35,7 @@ pub(crate) fn describe_refusal(why: Nack) -> &'static str {
         Nack::DiskFull => "has a full disk",
         Nack::Rebuilding => "is starting, or has lost data that is not repaired yet",
         Nack::CorruptRecord => "has a corrupt record that the request needs",
-        Nack::ClockUncertain => "could not read the versions that the batch must replace",
+        Nack::Outranked(_) => "has a later write of the key",
         Nack::NotOwner => "is not a replica of the key in its layout",
         Nack::Expired => "received the request after its deadline",
         Nack::Stopping => "is shutting down",
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn a_running_replica_is_not_said_to_be_starting() {
         assert!(describe_refusal(Nack::CorruptRecord).contains("corrupt"));
-        for why in [Nack::CorruptRecord, Nack::ClockUncertain] {
+        for why in [Nack::CorruptRecord, Nack::Outranked(crate::time::Hlc(1))] {
             assert!(!describe_refusal(why).contains("starting"), "{why:?}");
         }
     }

@@ -21,6 +21,7 @@ use crate::api::{
 };
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::time::Hlc;
 
 const ITEM_BYTES: usize = 14;
 
@@ -309,6 +310,8 @@ pub enum Message {
         /// Whether the items were merged from all other replicas, so that they may replace a
         /// corrupt record at the receiver. New writes never may.
         repair: bool,
+        /// Whether the receiver refuses the only item unless its value wins there.
+        is_tentative: bool,
         /// The reason for the message, which EXPLAIN reports as the version's origin.
         cause: Cause,
     },
@@ -364,6 +367,8 @@ pub enum Message {
         answer: ReadAnswer,
         /// The session clocks, if the request carried a session.
         witness: Option<Box<Witness>>,
+        /// Whether the winner is a write of this replica that no peer may have accepted.
+        is_unconfirmed: bool,
     },
     /// A read, page or count for a quorum. The replica first settles the vote that may stand in for
     /// an acknowledged write (`replica/partition/doubt.rs`).
@@ -472,8 +477,8 @@ pub enum Nack {
     Locked,
     /// The replica is healthy, but a record that the request needs is corrupt.
     CorruptRecord,
-    /// Within a node: the pre-read of a batch failed, and its timestamp may be too early.
-    ClockUncertain,
+    /// A tentative write would not win at the replica, whose newest version has this timestamp.
+    Outranked(Hlc),
 }
 
 /// The work that a batch does once its keys are locked.
@@ -560,7 +565,20 @@ impl Message {
         items: Vec<ReplicaItem>,
         cause: Cause,
     ) -> Self {
-        Self::Replicate { call, partition, left_ms, items, repair: false, cause }
+        Self::Replicate {
+            call,
+            partition,
+            left_ms,
+            items,
+            repair: false,
+            is_tentative: false,
+            cause,
+        }
+    }
+
+    pub(crate) fn refused_read(call: CallId, why: Nack) -> Self {
+        let answer = ReadAnswer::Refused(why);
+        Self::ReadReply { call, answer, witness: None, is_unconfirmed: false }
     }
 
     /// Asks a replica for the whole object of a key, outside any session.

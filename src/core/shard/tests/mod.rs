@@ -25,6 +25,7 @@ mod sessions;
 mod sites;
 mod status;
 mod sync;
+mod tentative;
 mod verify;
 mod writes;
 

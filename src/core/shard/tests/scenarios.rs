@@ -216,6 +216,7 @@ fn a_repair_older_than_the_lost_record_does_not_replace_it() {
         left_ms: 1_000,
         items,
         repair: true,
+        is_tentative: false,
         cause: Cause::ReadRepair,
     };
     world.step(0, 0, Input::Peer { from: node_id(1), message });

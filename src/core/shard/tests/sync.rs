@@ -203,6 +203,7 @@ fn a_write_from_before_a_data_loss_removes_a_value_on_all_replicas() {
         left_ms: 1_000,
         items: vec![ReplicaItem { key: key.clone(), object, dots, stamp: None }],
         repair: false,
+        is_tentative: false,
         cause: Cause::Write,
     };
     world.restart_rebuilding(0);
@@ -270,6 +271,7 @@ fn world_with_a_late_message(mut world: World) -> (World, Key, Message) {
         left_ms: 1_000,
         items: vec![ReplicaItem { key: late.clone(), object, dots, stamp }],
         repair: false,
+        is_tentative: false,
         cause: Cause::Write,
     };
     world.call(0, delete(late));
@@ -492,6 +494,7 @@ fn a_permanently_lost_event_does_not_keep_tombstones_of_other_keys() {
             left_ms: 1_000,
             items,
             repair: false,
+            is_tentative: false,
             cause: Cause::Write,
         };
         world.replicates.insert((from, CallId(0)), Vec::new());
@@ -798,6 +801,7 @@ fn a_start_adopts_no_timestamp_that_was_far_ahead() {
         left_ms: 1_000,
         items: vec![item],
         repair: false,
+        is_tentative: false,
         cause: Cause::Write,
     };
     world.replicates.insert((from, CallId(0)), Vec::new());

@@ -142,7 +142,7 @@ impl ShardView {
             Nack::Stopping => Fault::ShuttingDown,
             Nack::Rebuilding
             | Nack::CorruptRecord
-            | Nack::ClockUncertain
+            | Nack::Outranked(_)
             | Nack::NotOwner
             | Nack::AlreadyApplied
             | Nack::Locked => self.unavailable_here(describe_refusal(why)),

@@ -245,7 +245,7 @@ impl Draw {
             Nack::AlreadyApplied,
             Nack::Locked,
             Nack::CorruptRecord,
-            Nack::ClockUncertain,
+            Nack::Outranked(Hlc(7)),
         ];
         NACKS[self.below(NACKS.len())]
     }
@@ -312,7 +312,8 @@ impl Draw {
             1 => {
                 let (items, repair) = (self.list(Self::item), self.flag());
                 let cause = self.cause();
-                Message::Replicate { call, partition, left_ms, items, repair, cause }
+                let is_tentative = self.below(2) == 0;
+                Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause }
             }
             2 => {
                 let items = self.list(Self::placed_item);
@@ -355,6 +356,7 @@ impl Draw {
             0 => Message::ForwardReply { call, reply: Box::new(self.reply()) },
             1 => Message::ReplicateAck { call, refusal: self.maybe(Self::nack) },
             2 => Message::ReadReply {
+                is_unconfirmed: self.below(2) == 0,
                 call,
                 answer: self.answer(),
                 witness: self.maybe(Self::witness).map(Box::new),
@@ -580,6 +582,7 @@ fn payloads_are_slices_of_the_frame() {
         left_ms: 1,
         items,
         repair: false,
+        is_tentative: false,
         cause: Cause::Write,
     };
     let mut bytes = encoded(&Frame::Shard(message));

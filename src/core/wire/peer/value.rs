@@ -90,10 +90,10 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
             start(kind::FORWARD_REPLY, *call, 0, out);
             put_reply(out, reply);
         }
-        Message::Replicate { call, partition, left_ms, items, repair, cause } => {
+        Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause } => {
             start(kind::REPLICATE, *call, *left_ms, out);
             out.put_u16_le(partition.0);
-            out.put_u8(u8::from(*repair) | cause.code() << 1);
+            out.put_u8(u8::from(*repair) | cause.code() << 1 | u8::from(*is_tentative) << 7);
             put_list(out, items, put_item);
         }
         Message::ReplicateBatch { call, partition, left_ms, items } => {
@@ -106,7 +106,7 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
         }
         Message::ReplicateAck { call, refusal } => {
             start(kind::REPLICATE_ACK, *call, 0, out);
-            out.put_u8(refusal.map_or(0, number_of));
+            put_refusal(out, *refusal);
         }
         Message::Read { call, partition, key, full_up_to, left_ms, session, write } => {
             start(kind::READ, *call, *left_ms, out);
@@ -116,8 +116,9 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
             let has_more = session.is_some() || write.is_some();
             put_last(out, has_more.then_some(&(session.as_deref(), write)));
         }
-        Message::ReadReply { call, answer, witness } => {
+        Message::ReadReply { call, answer, witness, is_unconfirmed } => {
             start(kind::READ_REPLY, *call, 0, out);
+            out.put_u8((*is_unconfirmed).into());
             put_answer(out, answer);
             put_last(out, witness.as_deref());
         }
@@ -146,9 +147,10 @@ pub(super) fn take(header: Header, reader: &mut Reader) -> Option<Message> {
         kind::REPLICATE => {
             let partition = take_partition(reader)?;
             let reason = reader.u8()?;
-            let (repair, cause) = (reason & 1 != 0, Cause::of(reason >> 1));
+            let (repair, cause) = (reason & 1 != 0, Cause::of(reason >> 1 & 0x3f));
+            let is_tentative = reason >> 7 != 0;
             let items = reader.list(take_item)?;
-            Message::Replicate { call, partition, left_ms, items, repair, cause }
+            Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause }
         }
         kind::REPLICATE_BATCH => {
             let partition = take_partition(reader)?;
@@ -159,7 +161,7 @@ pub(super) fn take(header: Header, reader: &mut Reader) -> Option<Message> {
         kind::REPLICATE_ACK => {
             let refusal = match reader.u8()? {
                 0 => None,
-                number => Some(nack_of(number)?),
+                number => Some(take_nack(number, reader)?),
             };
             Message::ReplicateAck { call, refusal }
         }
@@ -172,9 +174,9 @@ pub(super) fn take(header: Header, reader: &mut Reader) -> Option<Message> {
             Message::Read { call, partition, key, full_up_to, left_ms, session, write }
         }
         kind::READ_REPLY => {
-            let answer = take_answer(reader)?;
+            let (is_unconfirmed, answer) = (reader.flag()?, take_answer(reader)?);
             let witness = if reader.left() == 0 { None } else { Some(take_last(reader)?) };
-            Message::ReadReply { call, answer, witness }
+            Message::ReadReply { call, answer, witness, is_unconfirmed }
         }
         _ => return None,
     };
@@ -500,7 +502,7 @@ fn put_answer(out: &mut BytesMut, answer: &ReadAnswer) {
         }
         ReadAnswer::Refused(nack) => {
             out.put_u8(ANSWER_REFUSED);
-            out.put_u8(number_of(*nack));
+            put_refusal(out, Some(*nack));
         }
     }
 }
@@ -510,7 +512,7 @@ fn take_answer(reader: &mut Reader) -> Option<ReadAnswer> {
         ANSWER_OBJECT => take_object(reader).map(ReadAnswer::Object),
         ANSWER_DIGEST => reader.fixed().map(ReadAnswer::Digest),
         ANSWER_UNKNOWN => take_object(reader).map(ReadAnswer::Unknown),
-        ANSWER_REFUSED => nack_of(reader.u8()?).map(ReadAnswer::Refused),
+        ANSWER_REFUSED => take_nack(reader.u8()?, reader).map(ReadAnswer::Refused),
         _ => None,
     }
 }
@@ -653,6 +655,13 @@ fn level_of(number: u8) -> Option<Consistency> {
     Consistency::VARIANTS.iter().copied().find(|level| number_of_level(*level) == number)
 }
 
+fn put_refusal(out: &mut BytesMut, refusal: Option<Nack>) {
+    out.put_u8(refusal.map_or(0, number_of));
+    if let Some(Nack::Outranked(floor)) = refusal {
+        out.put_u64_le(floor.0);
+    }
+}
+
 fn number_of(nack: Nack) -> u8 {
     match nack {
         Nack::Overloaded => 1,
@@ -665,11 +674,11 @@ fn number_of(nack: Nack) -> u8 {
         Nack::AlreadyApplied => 8,
         Nack::Locked => 9,
         Nack::CorruptRecord => 10,
-        Nack::ClockUncertain => 11,
+        Nack::Outranked(_) => 11,
     }
 }
 
-fn nack_of(number: u8) -> Option<Nack> {
+fn take_nack(number: u8, reader: &mut Reader) -> Option<Nack> {
     match number {
         1 => Some(Nack::Overloaded),
         2 => Some(Nack::DiskFull),
@@ -681,7 +690,7 @@ fn nack_of(number: u8) -> Option<Nack> {
         8 => Some(Nack::AlreadyApplied),
         9 => Some(Nack::Locked),
         10 => Some(Nack::CorruptRecord),
-        11 => Some(Nack::ClockUncertain),
+        11 => Some(Nack::Outranked(Hlc(reader.u64()?))),
         _ => None,
     }
 }

@@ -213,7 +213,7 @@ impl Leader {
         if read.has_enough_answers(env, &self.proposer.term, &round.waiters)
             && read.check_sites(env, self.proposer.term.ballot, &mut round.waiters, has_queue)
         {
-            if let Some(again) = round.reread_for_timestamps(&read) {
+            if let Some(again) = round.reread(&read) {
                 return self.read_locally(env, replica, round, again);
             }
             if read.finish(env, &mut self.proposer, &mut round.snapshot) {

@@ -26,7 +26,7 @@ fn world(sync_us: u64) -> World {
     World::new(1, 3, 1, 3, 1, faults)
 }
 
-/// The same with a counter of 1 whose log node 0 leads, and settled clocks.
+/// The same with a counter of 1 whose log node 0 leads.
 fn settled_world(seed: u64) -> World {
     settled_world_of(seed, 1)
 }

@@ -62,20 +62,17 @@ fn an_increment_that_lost_against_a_set_does_not_return_when_that_expires() {
     check(&races(set), [(2, None), (101, None)]);
 }
 
-/// Node 1 would acknowledge the write, but cannot say whether it held a later one.
+/// Node 1 would store the write, but cannot say whether it held a later one.
 #[test]
-fn a_leader_that_is_unsure_of_its_clock_does_not_write_past_a_failed_read() {
-    let batch = Op::Batch { items: vec![Item::new(counter(), "7")], kind: BatchKind::Any };
-    for request in [put(&counter(), "7", WriteContext::Known), Request::new(batch)] {
+fn a_replica_that_has_lost_its_data_does_not_vouch_for_a_timestamp() {
+    for (request_id, outcome) in [(None, Outcome::Unknown), (Some(RequestId(7)), Outcome::Refused)]
+    {
+        let request = Request { request_id, ..put(&counter(), "7", WriteContext::Known) };
         let mut world = settled_world(1);
         world.crash(2);
         world.restart_rebuilding(1);
         let reply = world.call(0, request.clone());
-        assert!(
-            matches!(&reply, Reply::Fault(it) if it.outcome() == Outcome::Refused),
-            "{reply:?}"
-        );
-        assert_eq!(value(&mut world, 0).as_deref(), Some("1"));
+        assert!(matches!(&reply, Reply::Fault(it) if it.outcome() == outcome), "{reply:?}");
         assert!(world.call(0, Request { level: Consistency::One, ..request }).has_written());
     }
 }

@@ -33,6 +33,7 @@ pub(crate) mod stability;
 pub(crate) mod stream;
 mod stripped;
 mod successor;
+mod tentative;
 #[cfg(test)]
 mod tests;
 pub(crate) mod undo;
@@ -62,6 +63,7 @@ use removals::{Merge, purge_needs_event};
 use retry_markers::RetryMarkers;
 use stability::Stability;
 use stripped::Stripped;
+use tentative::TentativeWrites;
 use undo::UndoLog;
 pub(crate) use write::{Minted, Seen, Write, WriteEffect};
 
@@ -136,6 +138,7 @@ pub(crate) struct Partition {
     pub(crate) doubt: Doubt,
     open_rounds: OpenRounds,
     pub(crate) locks: Locks,
+    pub(crate) tentative: TentativeWrites,
     pub(crate) dropped: DroppedHeads,
     pub(crate) undo: UndoLog,
     /// The ring epoch in which this shard took the partition over.
@@ -582,6 +585,7 @@ impl Partition {
     /// Goes on after the last dot that this process minted when it owned the partition before.
     pub(crate) fn resume_minting(&mut self, last: (Option<Actor>, u64)) {
         (self.actor, self.minted) = last;
+        self.tentative.unconfirmed_upto = self.minted;
     }
 
     /// Mints under `actor` from now on.

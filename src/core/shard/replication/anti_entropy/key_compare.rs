@@ -685,6 +685,7 @@ impl KeyCompareOp {
             left_ms: TIMEOUT_MS,
             items: vec![ReplicaItem { key, object, dots, stamp: None }],
             repair: self.has_all_replicas && may_replace,
+            is_tentative: false,
             cause: Cause::Comparison,
         };
         cx.send_local(Seq(0), message);

@@ -233,7 +233,12 @@ impl PushOp {
     /// Reads a key's current object, which reflects at least the events that the peer lacks.
     fn read(&mut self, cx: &mut Context<'_>, change: Change) {
         let (partition, _) = self.pair;
-        match serve::read_local(cx, partition, &change.key, u32::MAX, true) {
+        let local = if serve::must_await_acceptance(cx, partition, change.key.token) {
+            Local::Blocked
+        } else {
+            serve::read_local(cx, partition, &change.key, u32::MAX, true)
+        };
+        match local {
             Local::Answer(answer, depends_on) => self.pack(change, answer, depends_on),
             Local::Blocked => {
                 let message = self.read_request(cx, change);

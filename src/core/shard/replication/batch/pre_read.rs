@@ -8,9 +8,7 @@
 //! At `strict`, it also reads the keys whose losing siblings are kept.
 //!
 //! A leader reads every key if the bucket is convergent, or if another leader may have made an
-//! earlier attempt, which the read then reveals. A leader that is unsure of its timestamps
-//! (`replica/write_clock.rs`) also reads every key, and refuses a batch that needs a majority if a
-//! read fails.
+//! earlier attempt, which the read then reveals.
 //!
 //! A late batch with a client's id reads at least its first key. It is left to another leader if a
 //! replica knows that id, or if no majority confirms that it is new.
@@ -72,9 +70,7 @@ impl PreReads {
         let must_supersede = |item: &Item| {
             item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
                 || pre_read::replaces_siblings(cx.view, request, &item.key)
-                || request.level != Consistency::One
-                    && (cx.is_timestamp_uncertain(&item.key)
-                        || cx.view.is_convergent(item.key.bucket))
+                || request.level != Consistency::One && cx.view.is_convergent(item.key.bucket)
         };
         // A replayed batch supersedes nothing.
         let is_replay = matches!(kind, BatchKind::Finish(_));
@@ -119,8 +115,7 @@ impl PreReads {
 
     /// One read has ended. Fails if the batch's quorum has become unreachable. Otherwise the quorum
     /// could return and acknowledge the batch, although an unread value has a later timestamp.
-    /// For the same reason it fails if a leader that is unsure of its clock could not read, or
-    /// if a corrupt record kept the leader from merging what it read.
+    /// For the same reason it fails if a corrupt record kept the leader from merging what it read.
     pub(super) fn on_ack(&mut self, view: &ShardView, refusal: Option<Nack>) -> Result<(), Fault> {
         self.in_flight -= 1;
         let mut quorums =
@@ -130,7 +125,7 @@ impl PreReads {
         if let Some(id) = retried_id.filter(|_| refusal == Some(Nack::AlreadyApplied)) {
             return Err(old_ids::unknown(id));
         }
-        let may_lose = matches!(refusal, Some(Nack::ClockUncertain | Nack::CorruptRecord));
+        let may_lose = refusal == Some(Nack::CorruptRecord);
         if self.must_win && (may_lose || self.late_id.is_some() && refusal.is_some()) {
             return Err(view.unavailable_here("cannot read the keys from a majority yet"));
         }

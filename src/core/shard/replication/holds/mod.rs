@@ -45,13 +45,12 @@ const POLL_MS: u64 = 20;
 /// may have missed the end of the lock.
 const INQUIRY_MS: u64 = 200;
 
-/// Whether a quorum read of these keys must wait at this replica.
+/// Whether a quorum read of these keys must wait at this replica, for a lock or a tentative write.
 #[inline]
 pub(crate) fn delays_read(owned: &Partition, keys: Keys) -> bool {
-    if planted(Bug::ReadPassesIntent) {
-        return false;
-    }
-    owned.locks.cover(keys) && owned.may(Duty::ServeReads)
+    let is_hidden = matches!(keys, Keys::At(token) if owned.tentative.hides(token));
+    is_hidden
+        || owned.locks.cover(keys) && owned.may(Duty::ServeReads) && !planted(Bug::ReadPassesIntent)
 }
 
 /// Returns a request for a quorum read, unless it has to wait.

@@ -31,7 +31,9 @@ use crate::api::convergent::entries;
 use crate::api::deadline::Deadline;
 use crate::api::shown::shown_at;
 use crate::api::{Fault, Read, Reply, Request, RequestId, Variation};
-use crate::causality::{NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile};
+use crate::causality::{
+    Dots, NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile,
+};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -69,6 +71,8 @@ pub(crate) struct ReadOp {
     depends_on: Seq,
     /// The merged object that must become durable on more replicas first.
     repairing: Option<Object>,
+    /// The winners that their leaders have reported as unconfirmed (`write/tentative.rs`).
+    unconfirmed: Dots,
     /// Whether a repair went to a replica whose state is not part of the merged object.
     has_substitutes: bool,
     /// Whether nodes outside the replica set also store the partition, because of a ring change.
@@ -197,6 +201,7 @@ fn begin_avoiding(
         replicas: Collector::new(order::for_read(cx, quorum, late), deadline),
         depends_on: Seq(0),
         repairing: None,
+        unconfirmed: Dots::new(),
         has_substitutes: false,
         has_other_holders: cx.view.holders(place.partition).len() > place.replica_set.len(),
         was_locked,
@@ -221,7 +226,8 @@ impl Operation for ReadOp {
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
-            Event::Answer(by, Message::ReadReply { answer, witness, .. }) => {
+            Event::Answer(by, Message::ReadReply { answer, witness, is_unconfirmed, .. }) => {
+                self.note_unconfirmed(&answer, is_unconfirmed);
                 self.on_answer(cx, by, answer, witness)
             }
             Event::Answer(by, Message::ReplicateAck { refusal, .. }) => {
@@ -391,7 +397,8 @@ impl ReadOp {
         {
             match serve::read_for_quorum(cx, partition, &self.key, full_up_to) {
                 Local::Answer(answer, depends_on) => {
-                    call.state = answer.into();
+                    self.note_unconfirmed(&answer, serve::is_unconfirmed(cx, partition, &answer));
+                    self.replicas[request_index].state = answer.into();
                     let (witness, clocks_at) =
                         serve::session_clocks(cx, partition, &self.key, self.session.as_deref());
                     self.depends_on = self.depends_on.max(depends_on).max(clocks_at);
@@ -480,6 +487,7 @@ impl ReadOp {
         self.replicas.restart(nodes);
         self.known.clear();
         (self.repairing, self.confirming, self.behind_ms) = (None, None, 0);
+        self.unconfirmed.clear();
         cx.start(self.id, self, Self::ask_first);
         None
     }

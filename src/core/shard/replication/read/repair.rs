@@ -5,8 +5,8 @@ use crate::api::Cause;
 use crate::causality::Object;
 use crate::marks::sometimes;
 use crate::shard::calls::collector::CallState::Answered;
-use crate::shard::calls::{Context, Next, Patience};
-use crate::shard::protocol::{Message, ReplicaItem};
+use crate::shard::calls::{Context, Next, Patience, order};
+use crate::shard::protocol::{Message, ReadAnswer, ReplicaItem};
 use crate::shard::view::ShardView;
 
 impl ReadOp {
@@ -46,6 +46,12 @@ impl ReadOp {
         merged: Object,
     ) -> Next<Self> {
         if self.are_enough_copies(cx.view, |state| self.is_durable(state, &merged)) {
+            if self.has_repaired_unconfirmed(&merged) {
+                sometimes!("a read wrote an unconfirmed value back and read again");
+                let replicas = order::for_read(cx, self.quorum(cx.view), None);
+                self.has_substitutes = false;
+                return self.restart(cx, replicas);
+            }
             return self.conclude(cx, merged);
         }
         while !self.are_enough_copies(cx.view, |state| {
@@ -61,6 +67,22 @@ impl ReadOp {
             is_repairing(&call.state).then_some(Patience::Write(call.node))
         });
         Some(self)
+    }
+
+    #[inline]
+    pub(super) fn note_unconfirmed(&mut self, answer: &ReadAnswer, is_unconfirmed: bool) {
+        if let (true, ReadAnswer::Object(object)) = (is_unconfirmed, answer) {
+            self.unconfirmed.extend(object.winner().map(|winner| winner.dot));
+        }
+    }
+
+    /// Whether the result may never have won on a majority. The replica that lacked it may have
+    /// answered before a later write arrived there, and before the result's write began.
+    fn has_repaired_unconfirmed(&self, merged: &Object) -> bool {
+        let winner = merged.winner().filter(|winner| self.unconfirmed.contains(&winner.dot));
+        winner.is_some()
+            && self.consistency.is_strict
+            && self.replicas.answers().any(|answer| matches!(answer, Answer::Repaired))
     }
 
     /// Repairs one more replica, in place of one that has refused or is silent. Returns `false` if
@@ -118,6 +140,7 @@ impl ReadOp {
             left_ms: self.replicas.left_ms(cx.now.mono),
             items: vec![item],
             repair: self.has_all_replicas(),
+            is_tentative: false,
             cause: Cause::ReadRepair,
         };
         cx.send(self.depends_on, self.replicas[request_index].node, message);

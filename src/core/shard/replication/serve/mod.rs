@@ -7,6 +7,7 @@
 pub(crate) mod range_read;
 mod repairs;
 pub(crate) mod survey;
+pub(crate) mod tentative;
 
 use sha2::{Digest, Sha256};
 
@@ -16,12 +17,12 @@ use super::{anti_entropy, batch, holds, undo};
 use crate::api::convergent::runs::has_runs;
 use crate::api::{CHUNK_BUCKET, Cause};
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock};
-use crate::hash::{Key, PartitionId};
+use crate::hash::{Key, PartitionId, Token};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::loader::fetch_outline;
-use crate::shard::calls::{Context, Fetch, Waiting, fetch};
+use crate::shard::calls::{Context, Fetch, Queue, Waiting, fetch};
 use crate::shard::protocol::{Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq, Witness};
 use crate::shard::replica::partition::undo::has_head;
 use crate::shard::replica::{Condition, Duty, Partition, Record, Records, Table, is_in_index};
@@ -64,14 +65,22 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
 }
 
 fn merge(cx: &mut Context<'_>, from: NodeId, message: Message) {
-    let Message::Replicate { call, partition, left_ms, items, repair, cause } = message else {
+    let Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause } =
+        message
+    else {
         unreachable!("the caller matched a Replicate");
+    };
+    let refuse = |cx: &mut Context<'_>, items: &[ReplicaItem], why| {
+        if is_tentative {
+            tentative::remember_refusal(cx, partition, items);
+        }
+        cx.ack(Seq(0), from, call, Some(why));
     };
     if let Err(why) = check_merge(cx, from, partition, &items, cause) {
         if planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull {
             return cx.ack(Seq(0), from, call, None);
         }
-        return cx.ack(Seq(0), from, call, Some(why));
+        return refuse(cx, &items, why);
     }
     let repairs_lost = repair.then_some(from);
     let (stored, depends_on) = match stored_objects(cx, partition, &items, repairs_lost) {
@@ -87,37 +96,26 @@ fn merge(cx: &mut Context<'_>, from: NodeId, message: Message) {
         }
         Stored::Blocked(index) => {
             let token = items[index].key.token;
-            let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
+            let message =
+                Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause };
             return repairs::park(cx, token, from, message);
         }
-        Stored::Corrupt => {
-            return cx.ack(Seq(0), from, call, Some(Nack::CorruptRecord));
-        }
+        Stored::Corrupt => return refuse(cx, &items, Nack::CorruptRecord),
     };
+    if let (true, [item], [Some(held)]) = (is_tentative, &items[..], &stored[..])
+        && let Some(why) = tentative::objection(cx, partition, item, held)
+    {
+        return refuse(cx, &items, why);
+    }
     if let (Cause::Write, [item], [Some(held)]) = (cause, &items[..], &stored[..])
         && outdated::is_outdated(cx, partition, item, held)
     {
         return cx.ack(Seq(0), from, call, Some(Nack::Expired));
     }
-    let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
-    if newest.max().is_some_and(|hlc| !cx.observe_timestamp(hlc)) {
-        sometimes!("a timestamp too far ahead was not adopted");
-        cx.counters.clock_skews += 1;
-    }
+    observe_timestamps(cx, &items);
     // A write or a read repair has one key that transactions can use.
     let wait = items.first().and_then(|item| holds::wait_of_merge(cx, partition, &item.key, cause));
-    let mut records = Records::with_capacity(items.len());
-    for (mut item, stored) in items.into_iter().zip(stored) {
-        if repair
-            && cause == Cause::Comparison
-            && let Some((owned, stored)) = cx.partitions.owned(partition).zip(stored.as_ref())
-            && owned.comparison.is_none()
-        {
-            owned.reissue_removal(stored, &mut item);
-        }
-        let record = absorb(cx, partition, stored, item);
-        records.extend(record.map(|record| Box::new(Record { cause, ..record })));
-    }
+    let records = absorb_all(cx, partition, items.into_iter().zip(stored), (cause, repair));
     let late = late_removals(cx, partition, &records, cause);
     // A duplicate is acknowledged only once the original put is durable.
     let depends_on = if records.is_empty() {
@@ -134,6 +132,37 @@ fn merge(cx: &mut Context<'_>, from: NodeId, message: Message) {
     // These writes had known dots and still removed values. They predate a loss of data at their
     // leader, which has since been given those values back. The other replicas hold them too.
     anti_entropy::send_to_holders(cx, partition, depends_on, &late);
+}
+
+#[inline]
+fn absorb_all(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    items: impl ExactSizeIterator<Item = (ReplicaItem, Option<Object>)>,
+    (cause, repair): (Cause, bool),
+) -> Records {
+    let mut records = Records::with_capacity(items.len());
+    for (mut item, stored) in items {
+        if repair
+            && cause == Cause::Comparison
+            && let Some((owned, stored)) = cx.partitions.owned(partition).zip(stored.as_ref())
+            && owned.comparison.is_none()
+        {
+            owned.reissue_removal(stored, &mut item);
+        }
+        let record = absorb(cx, partition, stored, item);
+        records.extend(record.map(|record| Box::new(Record { cause, ..record })));
+    }
+    records
+}
+
+#[inline]
+fn observe_timestamps(cx: &mut Context<'_>, items: &[ReplicaItem]) {
+    let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
+    if newest.max().is_some_and(|hlc| !cx.observe_timestamp(hlc)) {
+        sometimes!("a timestamp too far ahead was not adopted");
+        cx.counters.clock_skews += 1;
+    }
 }
 
 /// The items of the writes that brought no new dot, and still removed values.
@@ -235,14 +264,15 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
     if let Some(owned) = cx.partitions.owned(partition)
         && write.is_some_and(|id| id.0 != 0 && cx.requests.is_done(key.token, id))
     {
-        let (answer, depends_on) = (ReadAnswer::Refused(Nack::AlreadyApplied), owned.newest());
-        let message = Message::ReadReply { call, answer, witness: None };
-        return cx.send(depends_on, from, message);
+        let depends_on = owned.newest();
+        return cx.send(depends_on, from, Message::refused_read(call, Nack::AlreadyApplied));
     }
     // Any other answer would tell the leader that its write is new.
     if write.is_some_and(|id| old_ids::is_too_old(cx, partition, id)) {
-        let answer = ReadAnswer::Refused(Nack::Expired);
-        return cx.send(Seq(0), from, Message::ReadReply { call, answer, witness: None });
+        return cx.send(Seq(0), from, Message::refused_read(call, Nack::Expired));
+    }
+    if must_await_acceptance(cx, partition, key.token) {
+        return cx.park_in(key.token, Waiting::Peer { from, message }, Queue::Acceptance);
     }
     let is_open = |owned: &Partition| owned.has_open_round(key.token);
     let reports_rounds = write.is_some() && cx.partitions.owned(partition).is_some_and(is_open);
@@ -257,11 +287,38 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
                 owned.mark_open_rounds(key.token, object);
             }
             let (witness, clocks_at) = session_clocks(cx, partition, key, session.as_deref());
-            let message = Message::ReadReply { call, answer, witness };
+            let is_unconfirmed = is_unconfirmed(cx, partition, &answer);
+            let message = Message::ReadReply { call, answer, witness, is_unconfirmed };
             cx.send(depends_on.max(clocks_at), from, message);
         }
         Local::Blocked => cx.park(key.token, Waiting::Peer { from, message }),
     }
+}
+
+/// Whether a tentative write hides a key. If so, the caller now counts as waiting for it.
+#[inline]
+pub(crate) fn must_await_acceptance(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    token: Token,
+) -> bool {
+    let is_hidden = cx.partitions.owned(partition).is_some_and(|it| it.tentative.hides(token));
+    if is_hidden {
+        sometimes!("a read waited for a tentative write");
+        cx.queues.await_acceptance(token);
+    }
+    is_hidden
+}
+
+/// Whether the winner of a local answer is an own write that no peer may have accepted.
+#[inline]
+pub(crate) fn is_unconfirmed(
+    cx: &Context<'_>,
+    partition: PartitionId,
+    answer: &ReadAnswer,
+) -> bool {
+    let (ReadAnswer::Object(object), Some(me)) = (answer, cx.view.me()) else { return false };
+    cx.partitions.owned(partition).is_some_and(|owned| owned.is_unconfirmed(me, object))
 }
 
 /// The session clocks for a key that was read in this step, and the put that they depend on.

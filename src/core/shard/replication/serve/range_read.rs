@@ -26,6 +26,7 @@ use crate::shard::protocol::buckets::LOCAL_BUCKETS;
 use crate::shard::protocol::listing::{Body, Listing, ListingMessage};
 use crate::shard::protocol::{CallId, Message, Nack, PageOf, Seq};
 use crate::shard::replica::{Duty, Lookup, Partition};
+use crate::shard::replication::write::tentative;
 use crate::time::Mono;
 
 /// Maximum records that a page examines, however few of them match.
@@ -350,6 +351,10 @@ impl Page {
                 continue;
             };
             let owned = cx.partitions.owned(self.partition).expect("it stays owned");
+            if self.filter.copies() && owned.tentative.hides(key.token) {
+                tentative::pause_for_long(cx, self.partition);
+                return Err(Nack::Overloaded);
+            }
             owned.index_if_plain(cx.table, &key, &stored);
             if self.filter.of == PageOf::Conflicts && stored.visible_count() <= 1 {
                 continue;
@@ -401,6 +406,11 @@ impl Filter {
     /// Whether the page is for a replica comparison.
     fn compares(&self) -> bool {
         matches!(self.of, PageOf::Replica | PageOf::Remains | PageOf::Token)
+    }
+
+    /// Whether another replica stores what the page shows.
+    fn copies(&self) -> bool {
+        self.compares() && self.scan.values && !self.digests
     }
 
     /// Prepares an object for sending. It is filled, except in a comparison, whose receiver has the

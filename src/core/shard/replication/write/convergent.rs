@@ -34,7 +34,7 @@ use crate::shard::replication::convergent::draft::{Draft, Leader, mint_parts};
 use crate::shard::replication::dedup::{late_writes, old_ids};
 use crate::shard::replication::expiry::horizon;
 use crate::shard::replication::key_events::of_convergent;
-use crate::shard::view::{Demand, Routing};
+use crate::shard::view::Routing;
 
 /// Takes a write that was admitted as far as it can go. An error means that nothing was applied.
 pub(super) fn coordinate(
@@ -63,9 +63,9 @@ pub(super) fn coordinate(
     }
     if is_new
         && matches!(asked, Asked::Nothing | Asked::EarlierAttempts)
-        && pre_read::needs_pre_read(cx, request, (origin, &place), false)?
+        && admitted.inquiry.is_pre_read()
     {
-        return pre_read::begin_pre_read(cx, origin, place, request);
+        return pre_read::begin_pre_read(cx, Routing { origin, place }, request, admitted.inquiry);
     }
     let Some(mut held) = lead::local_versions(cx, place, &write.key)? else {
         return Ok(Admission::Blocked);
@@ -173,7 +173,7 @@ fn stable_fold_point(
 /// Applies the write, unless an earlier attempt has, and replies once its quorum has it.
 fn commit(
     cx: &mut Context<'_>,
-    &Admitted { origin, place, needed, identity, done, keeps_losers, .. }: &Admitted,
+    admitted @ &Admitted { origin, place, identity, done, keeps_losers, .. }: &Admitted,
     request: &Request,
     write: &ConvergentWrite,
     (Versions { object, depends_on }, chunks): (Versions, Chunks),
@@ -236,9 +236,7 @@ fn commit(
         evaluated(&write.edit, result, events).map(WriteResult::Evaluated)
     };
     let request_id = request.request_id.unwrap_or_default();
-    let (consistency, left_ms) = (Demand::of_write(request), request.left_ms);
-    let (previous, context) = (true, request.context);
-    let goal = Goal { origin, place, request_id, needed, consistency, left_ms, previous, context };
+    let goal = Goal { previous: true, ..Goal::new(admitted, request, request_id) };
     super::store_and_replicate(cx, goal, minted, key_events, extras, depends_on);
     Ok(())
 }

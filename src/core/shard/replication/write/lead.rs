@@ -2,7 +2,7 @@
 //!
 //! | phase | does |
 //! | --- | --- |
-//! | `admit` | checks that this replica may accept the write, and decodes its context |
+//! | `admit` | checks that this replica may lead the write, and classifies it as [`Admitted`] |
 //! | `consult` | recognises a retry, and decides whether other replicas are asked first |
 //! | `load` | reads the local versions, merges a pre-read into them, checks the sibling limits |
 //! | `prepare` | gives the write its request id and its timestamp |
@@ -15,7 +15,8 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::pre_read::Asked;
+use super::inquiry::Inquiry;
+use super::pre_read::{Asked, begin_pre_read};
 use super::{
     Admission, Goal, Versions, convergent, decode, local_delete, missing_write, parts, pre_read,
     set_expiry,
@@ -36,7 +37,7 @@ use crate::shard::replica::{
 use crate::shard::replication::batch::log::{self, check_replaced, is_log_of_deletes};
 use crate::shard::replication::dedup::late_writes::{self, dated, may_be_done};
 use crate::shard::replication::dedup::{marker_limit, old_ids, outdated};
-use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, Routing, plan_at_leader};
+use crate::shard::view::{KeyPlacement, Path, Quorum, Routing, plan_at_leader};
 use crate::time::Hlc;
 
 /// A write that this replica may coordinate.
@@ -53,6 +54,7 @@ pub(super) struct Admitted {
     pub(super) done: Option<Stamp>,
     /// Whether concurrent values of its key outlive the winner.
     pub(super) keeps_losers: bool,
+    pub(super) inquiry: Inquiry,
 }
 
 /// What a write needs from other replicas before it is applied.
@@ -78,6 +80,7 @@ pub(crate) fn coordinate(
     let Some(mut admitted) = admit(cx, origin, place, request)? else {
         return Ok(Admission::Blocked);
     };
+    let routing = Routing { origin, place };
     if super::absent::answer_delete(cx, origin, &place, request) {
         return Ok(Admission::Done);
     }
@@ -87,7 +90,7 @@ pub(crate) fn coordinate(
     if let Seen::Context(context) = &admitted.seen
         && asked == Asked::Nothing
         && admitted.done.is_none()
-        && missing_write::fetch(cx, Routing { origin, place }, request, context)
+        && missing_write::fetch(cx, routing, request, context)
     {
         return Ok(Admission::Asking);
     }
@@ -96,13 +99,13 @@ pub(crate) fn coordinate(
     }
     // Such a delete was checked before it waited for the log, and removes only what it found then.
     let was_checked = matches!(asked, Asked::Unordered(_));
-    let (mut question, found) = consult(cx, &admitted, request, asked)?;
+    let (mut question, found) = consult(cx, &admitted, request, asked);
     let has_read = found.is_some();
     let goes_to_log = |cx: &mut Context<'_>, found: &Object| {
         matches!(request.op, Op::Delete { .. })
             && admitted.seen == Seen::All
             && admitted.done.is_none()
-            && local_delete::goes_to_log(cx, Routing { origin, place }, request, found)
+            && local_delete::goes_to_log(cx, routing, request, found)
     };
     // A wait for the disk would shorten the time that is left for the log.
     if found.as_ref().is_some_and(|found| goes_to_log(cx, found)) {
@@ -119,7 +122,7 @@ pub(crate) fn coordinate(
         Consult::EarlierAttempts => {
             return Ok(late_writes::check_other_replicas(cx, origin, place, request));
         }
-        Consult::Versions => return pre_read::begin_pre_read(cx, origin, place, request),
+        Consult::Versions => return begin_pre_read(cx, routing, request, admitted.inquiry),
         Consult::Nobody => {}
     }
     if goes_to_log(cx, &held.object) {
@@ -135,16 +138,21 @@ pub(crate) fn coordinate(
         }
         late_writes::check_late_expire(cx, &place, request, winner.hlc)?;
     }
-    let is_collection = |winner: &Entry| Kind::of(winner) != Kind::String;
-    if request.previous
-        && admitted.done.is_none()
-        && held.object.live_winner(cx.now.unix_ms).is_some_and(is_collection)
-    {
-        return Err(Rejection::WrongType.into());
+    if request.previous && admitted.done.is_none() {
+        require_string(&held.object, cx.now.unix_ms)?;
     }
     let (goal, write) = prepare(cx, admitted, request, &held.object, has_read, asked_at);
     commit(cx, &request.op, goal, write, held);
     Ok(Admission::Done)
+}
+
+/// Fails if a write would return a collection as its old value.
+fn require_string(held: &Object, unix_ms: u64) -> Result<(), Fault> {
+    let is_collection = |winner: &Entry| Kind::of(winner) != Kind::String;
+    if held.live_winner(unix_ms).is_some_and(is_collection) {
+        return Err(Rejection::WrongType.into());
+    }
+    Ok(())
 }
 
 /// Checks that this replica may coordinate the write. `None` = its key is locked or on disk.
@@ -193,7 +201,9 @@ fn admit(
     {
         seen = Seen::NOTHING;
     }
-    Ok(Some(Admitted { origin, place, needed: quorum.size(), seen, identity, done, keeps_losers }))
+    let inquiry = Inquiry::of(cx, request, &Routing { origin, place }, keeps_losers)?;
+    let needed = quorum.size();
+    Ok(Some(Admitted { origin, place, needed, seen, identity, done, keeps_losers, inquiry }))
 }
 
 /// Decides what to ask other replicas, given what they were `asked` already. Also returns the
@@ -203,22 +213,19 @@ fn consult(
     write: &Admitted,
     request: &Request,
     asked: Asked,
-) -> Result<(Consult, Option<Object>), Fault> {
+) -> (Consult, Option<Object>) {
     if write.done.is_some() {
-        return Ok((Consult::Nobody, None));
+        return (Consult::Nobody, None);
     }
     let is_late = || write.needed > 1 && may_be_done(cx, request, &write.place);
-    let route = (write.origin, &write.place);
-    Ok(match asked {
+    match asked {
         Asked::Versions(found) | Asked::Unordered(found) => (Consult::Nobody, Some(found)),
-        Asked::Nothing if pre_read::needs_pre_read(cx, request, route, write.keeps_losers)? => {
-            (Consult::Versions, None)
-        }
+        Asked::Nothing if write.inquiry.is_pre_read() => (Consult::Versions, None),
         Asked::Nothing | Asked::Unanswered if is_late() => (Consult::EarlierAttempts, None),
         Asked::Nothing | Asked::Unanswered | Asked::EarlierAttempts | Asked::Chunks(_) => {
             (Consult::Nobody, None)
         }
-    })
+    }
 }
 
 /// Fails if an earlier attempt is outdated, or may have been forgotten here. Returns the `question`
@@ -300,6 +307,21 @@ pub(super) fn local_versions(
     Ok(Some(Versions { object: stored, depends_on }))
 }
 
+/// Like `local_versions`, for a SET without a context or an id, which may not need the record.
+pub(super) fn versions_to_replace(
+    cx: &mut Context<'_>,
+    place: KeyPlacement,
+    key: &Key,
+) -> Result<Option<Versions>, Fault> {
+    if cx.queues.parked.blocks(key.token) {
+        return Ok(None);
+    }
+    match cx.table.plain_event(key).filter(|_| !must_outrank(cx, &place, key)) {
+        Some(dot) => Ok(Some(Versions { object: Object::of_event(dot), depends_on: Seq(0) })),
+        None => local_versions(cx, place, key),
+    }
+}
+
 /// Turns the request into the write to mint, and the goal that it must reach.
 fn prepare(
     cx: &mut Context<'_>,
@@ -309,13 +331,15 @@ fn prepare(
     has_read: bool,
     asked_at: Option<Hlc>,
 ) -> (Goal, Write) {
-    let Admitted { origin, place, needed, seen, identity, done, keeps_losers } = admitted;
     let request_id = match request.request_id {
         Some(id) => id,
         // If the leader's own copy suffices, no retry can reach a second leader.
-        None if needed == 1 => RequestId(0),
+        None if admitted.needed == 1 => RequestId(0),
         None => cx.new_request_id(),
     };
+    let mut goal = Goal::new(&admitted, request, request_id);
+    goal.is_tentative = admitted.inquiry == Inquiry::Tentative && !has_read;
+    let Admitted { seen, identity, done, keeps_losers, .. } = admitted;
     let (key, value) = take_parts(&mut request.op);
     let (mut hlc, expiry) = (asked_at.unwrap_or_else(|| cx.timestamp()), request.op.expiry());
     let overwrite =
@@ -327,12 +351,10 @@ fn prepare(
     let (rid, attempt) = (request_id.mark(), request.attempt);
     let plain = Write::new(key, value, expiry, hlc);
     let write = Write { seen, rid, identity, attempt, done, keeps_losers, overwrite, ..plain };
-    let Request { left_ms, previous, context, .. } = *request;
-    let mut consistency = Demand::of_write(request);
     if marker_limit::needs_marker(request) {
-        consistency = marker_limit::demand(stored).unwrap_or(consistency);
+        goal.consistency = marker_limit::demand(stored).unwrap_or(goal.consistency);
     }
-    (Goal { origin, place, request_id, needed, consistency, left_ms, previous, context }, write)
+    (goal, write)
 }
 
 /// Applies the write and replies once its quorum has acknowledged it.
@@ -348,7 +370,7 @@ fn commit(cx: &mut Context<'_>, op: &Op, goal: Goal, write: Write, held: Version
 /// timestamp may lie in the future, and a value from the log may be about to inherit it.
 #[inline]
 fn must_outrank(cx: &Context<'_>, place: &KeyPlacement, key: &Key) -> bool {
-    place.replica_set.len() > 1 && cx.is_timestamp_uncertain(key)
+    place.replica_set.len() > 1 && cx.holds_future_timestamp()
         || cx.partitions.owned(place.partition).is_some_and(|owned| owned.has_open_round(key.token))
 }
 

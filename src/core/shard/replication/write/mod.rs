@@ -2,6 +2,8 @@
 //! replicates the write; it is acknowledged when a quorum has it on stable storage. A leader acts
 //! for a single write and is not an elected primary.
 //!
+//! `lead.rs` has the leader's phases, and `inquiry.rs` decides what it asks the other replicas.
+//!
 //! The coordinator acts as the leader if it can. Otherwise it forwards the write, and fails over to
 //! the next replica on a timeout. Once a leader may have minted a dot, a failure is no longer a
 //! refusal: the outcome is unknown, and the client must read the key before writing it again.
@@ -9,6 +11,7 @@
 pub(crate) mod absent;
 pub(crate) mod convergent;
 pub(crate) mod forward;
+pub(crate) mod inquiry;
 pub(crate) mod lead;
 pub(crate) mod local_delete;
 mod missing_write;
@@ -16,6 +19,7 @@ pub(crate) mod pre_read;
 mod sending;
 pub(crate) mod set_expiry;
 pub(crate) mod sloppy_quorum;
+pub(crate) mod tentative;
 
 use bytes::Bytes;
 
@@ -27,7 +31,7 @@ use crate::api::{
     ConvergentWrite, Fault, Op, Reply, Request, RequestId, Subcode, WriteContext, WriteResult,
     Written,
 };
-use crate::causality::{CausalContext, NodeId, Object};
+use crate::causality::{CausalContext, Dot, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -43,9 +47,11 @@ use crate::shard::replica::{Condition, Minted, Records, Write, WriteEffect};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::time::Mono;
 use forward::ForwardOp;
+use lead::Admitted;
 use pre_read::Asked;
 use sending::Sending;
 use sloppy_quorum::Fallbacks;
+use tentative::Tentative;
 
 /// The request index with which the leader's own replica says that the key is free.
 const OWN_REQUEST: usize = u16::MAX as usize;
@@ -74,6 +80,8 @@ pub(crate) struct WriteOp {
     fallbacks: Option<Box<Fallbacks>>,
     /// Published when the write is acknowledged.
     key_events: Vec<KeyEvent>,
+    /// Set until a peer has accepted a tentative write.
+    tentative: Option<Tentative>,
 }
 
 /// The quorum that a write must reach and the reply that its sender expects.
@@ -89,6 +97,30 @@ pub(crate) struct Goal {
     pub(crate) previous: bool,
     /// Whether the reply includes the context token.
     context: bool,
+    is_tentative: bool,
+    /// The dot under which all peers have refused the write. They learn of it with the new one.
+    replaces: Option<Dot>,
+}
+
+impl Goal {
+    #[inline]
+    fn new(admitted: &Admitted, request: &Request, request_id: RequestId) -> Self {
+        let Admitted { origin, place, needed, .. } = *admitted;
+        let Request { left_ms, previous, context, .. } = *request;
+        let consistency = Demand::of_write(request);
+        Self {
+            origin,
+            place,
+            request_id,
+            needed,
+            consistency,
+            left_ms,
+            previous,
+            context,
+            is_tentative: false,
+            replaces: None,
+        }
+    }
 }
 
 /// The versions of a key that a write meets at its leader.
@@ -209,7 +241,8 @@ fn store_and_replicate(
     Extras { result, records, mut items }: Extras,
     stored_at: Seq,
 ) {
-    let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
+    let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context, .. } =
+        goal;
     if previous && minted.is_repeated && minted.previous.is_none() && result.is_none() {
         if let WriteEffect::Change(record) = minted.effect {
             // The clock has gained a dot, and without its record a restart would leave a gap.
@@ -241,7 +274,11 @@ fn store_and_replicate(
         store(cx, minted.effect, records, stored_at, has_others || wait.is_some());
     let deadline = Deadline::after(cx.now.mono, left_ms);
     let id = cx.operations.open();
-    if let Some(item) = item {
+    let mut tentative = None;
+    if let Some(mut item) = item {
+        item.dots.extend(goal.replaces);
+        tentative =
+            goal.is_tentative.then(|| Tentative::open(cx, goal, item.key.token, written.dot));
         items.reserve_exact(1);
         items.insert(0, item);
     }
@@ -270,6 +307,7 @@ fn store_and_replicate(
         wait: wait.map(Box::new),
         fallbacks: None,
         key_events,
+        tentative,
     };
     cx.start(id, Box::new(operation), WriteOp::replicate);
 }
@@ -334,6 +372,9 @@ impl WriteOp {
             let call = cx.operations.call(self.id, OWN_REQUEST);
             let left_ms = self.replicas.left_ms(cx.now.mono);
             holds::ack_later(cx, me, call, [**wait].into(), Seq(0), left_ms);
+        }
+        if self.tentative.is_some() {
+            return self.ask_peers(cx);
         }
         let awaits_relays = cx.view.has_sites() && !self.consistency.is_local();
         self.sending(cx.now.mono).replicate(cx, awaits_relays);
@@ -461,6 +502,9 @@ impl WriteOp {
     }
 
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if self.tentative.is_some() {
+            return self.await_verdict(cx);
+        }
         let hinted =
             self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.acks.answers().count());
         let missing = self.missing(cx.view, Collector::has_answered).saturating_sub(hinted);
@@ -499,7 +543,8 @@ impl WriteOp {
         Some(self)
     }
 
-    fn give_up(&self, cx: &mut Context<'_>) -> Next<Self> {
+    fn give_up(&mut self, cx: &mut Context<'_>) -> Next<Self> {
+        self.leave_unconfirmed(cx);
         if self.is_locked(cx.view) && self.missing(cx.view, Collector::has_answered) == 0 {
             let (request_id, detail) = (self.request_id, LockedReplicas::DETAIL.into());
             return cx.abort(self.origin, Fault::OutcomeUnknown { request_id, detail });

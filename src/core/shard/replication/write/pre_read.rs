@@ -1,35 +1,13 @@
 //! Read before write: the coordinator of a write merges other replicas' versions of the key first.
 //!
-//! `EXPIRE` and a `DELETE` without a context act on the current value. They read at their
-//! consistency level and are refused if that read fails. Otherwise a value that was replaced
-//! elsewhere would return with a new expiry, and one that has not arrived here would outlive its
-//! deletion. A deletion needs only the dots, so it reads no values. Other requests for the key wait
-//! at this shard meanwhile.
-//!
-//! A plain write that has a TTL, keeps one, or returns the previous value reads from a majority,
-//! whatever its level. A value that it missed would stay as a losing sibling and reappear when the
-//! new value expires. This read is best effort: without a majority the write goes ahead, so it is
-//! as available as any other. It makes no other request wait, so a hot key keeps its group commit.
-//!
-//! Any other plain write makes that read only if its timestamp might lose against an acknowledged
-//! write: its leader is unsure of its clock (`replica/write_clock.rs`), or it was forwarded and may
-//! be late. An unsure leader refuses a write to a majority if no majority serves that read,
-//! because replicas that are starting or rebuilding serve no reads and still acknowledge writes.
-//!
-//! Where losing siblings are kept or merged, a value that a write has missed would stay visible. So
-//! there a write at `strict` without a context makes that read too.
-//!
-//! At `local`, every one of these reads asks a majority of the leader's site.
-//!
-//! In a convergent bucket, every write without a context reads at its level (`convergent.rs`). If
-//! that read fails, the write goes ahead only if it is at `sloppy` and is not a removal.
+//! `inquiry.rs` says which writes do so. A delete needs only the dots, so it reads no values. The
+//! read of a SET makes no other request wait, so a hot key keeps its group commit.
 
+use super::inquiry::Inquiry;
 use super::{Admission, Versions, convergent, lead, parts};
-use crate::api::convergent::Edit;
 use crate::api::deadline::Deadline;
 use crate::api::{
-    Attempt, CHUNK_BUCKET, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request,
-    RequestId, WriteContext,
+    CHUNK_BUCKET, Cause, Consistency, ConvergentWrite, Fault, Op, Request, RequestId,
 };
 use crate::causality::{Actor, NodeId, Object, reconcile};
 use crate::hash::{Key, PartitionId, Token};
@@ -38,7 +16,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Suspended, Waiting};
 use crate::shard::protocol::{Message, Nack, Origin, ReplicaItem, Seq};
 use crate::shard::replication::convergent::chunks::writing::Gathered;
-use crate::shard::replication::dedup::late_writes::{self, LATE_MS, may_be_delayed};
+use crate::shard::replication::dedup::late_writes::{self, LATE_MS};
 use crate::shard::replication::{read, serve};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
 use crate::time::{Hlc, Mono};
@@ -66,6 +44,7 @@ pub(crate) enum Asked {
 pub(crate) struct PendingWrite {
     request: Box<Request>,
     owner: PreReadOwner,
+    inquiry: Inquiry,
     /// Milliseconds between the deadline of the read and that of the write.
     spare_ms: u32,
     /// Whether the write's bucket is convergent.
@@ -114,32 +93,9 @@ impl Suspended for PreRead {
     }
 }
 
-/// Whether the pre-read of a write is best effort.
-pub(crate) fn is_best_effort(request: &Request, is_convergent: bool) -> bool {
-    let edit = ConvergentWrite::of(&request.op).map(|write| &write.edit);
-    let may_fail = Demand::of_write(request).allows_hints()
-        && !edit.is_some_and(|edit| edit.steps().iter().any(Edit::is_removal));
-    !makes_others_wait(request) && (may_fail || !is_convergent)
-}
-
 /// Whether other requests for the key wait during the pre-read of a write.
 fn makes_others_wait(request: &Request) -> bool {
     !matches!(request.op, Op::Put { .. } | Op::Conditional(_))
-}
-
-/// Whether a write of a convergent bucket, other than a delete, reads the key first.
-fn reads_convergent(
-    cx: &Context<'_>,
-    request: &Request,
-    place: &KeyPlacement,
-) -> Result<bool, Fault> {
-    let quorum = Quorum::of_read(cx.view, request, &place.replica_set)?;
-    if planted(Bug::ConvergentWriteReadsNothing) {
-        return Ok(false);
-    }
-    Ok(*parts(&request.op).2 == WriteContext::Known
-        && quorum.size() > 1
-        && (!is_best_effort(request, true) || quorum.is_reachable(cx.view)))
 }
 
 /// The majority that the best-effort pre-read of a write or a batch asks.
@@ -148,44 +104,6 @@ pub(crate) fn majority_for(request: &Request) -> Demand {
         return Demand::ONE.majority();
     }
     Demand::of_write(request).majority()
-}
-
-/// Whether a write depends on versions of its key that only other replicas may hold.
-pub(super) fn needs_pre_read(
-    cx: &Context<'_>,
-    request: &Request,
-    (origin, place): (Origin, &KeyPlacement),
-    keeps_losers: bool,
-) -> Result<bool, Fault> {
-    if !makes_others_wait(request) && cx.view.is_convergent(parts(&request.op).0.bucket) {
-        return reads_convergent(cx, request, place);
-    }
-    let replica_set = &place.replica_set;
-    if let Op::Put { key, expiry, context, .. } = &request.op {
-        let mut expires = *expiry != Expiry::Never;
-        if planted(Bug::OverwrittenReturns) {
-            expires = false;
-        }
-        let majority = Quorum::new(cx.view, majority_for(request), replica_set);
-        let may_have_rival = may_be_delayed(cx.now.unix_ms, origin, request)
-            || request.attempt == Attempt::Again
-                && request.request_id.is_some_and(|id| !id.is_given());
-        let may_lose = (cx.is_timestamp_uncertain(key)
-            || may_have_rival && cx.view.orders_writes(key))
-            && Quorum::of_write(cx.view, request, replica_set)?.is_majority();
-        let reads = if keeps_losers {
-            *context == WriteContext::Known && replaces_siblings(cx.view, request, key)
-        } else {
-            expires || request.previous || may_lose
-        };
-        return Ok(reads && majority.size() > 1 && majority.is_reachable(cx.view));
-    }
-    let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
-    let asks_others = is_deletion && Quorum::of_read(cx.view, request, replica_set)?.size() > 1;
-    if planted(Bug::DeletedUnheard) && is_deletion {
-        return Ok(false);
-    }
-    Ok(matches!(request.op, Op::Expire { .. }) || asks_others)
 }
 
 /// Whether a write without a context must replace every acknowledged value of a key whose losing
@@ -199,13 +117,13 @@ pub(crate) fn replaces_siblings(view: &ShardView, request: &Request, key: &Key) 
 /// Starts the read that precedes a write.
 pub(super) fn begin_pre_read(
     cx: &mut Context<'_>,
-    origin: Origin,
-    place: KeyPlacement,
+    Routing { origin, place }: Routing,
     request: &Request,
+    inquiry: Inquiry,
 ) -> Result<Admission, Fault> {
-    let mut pending_write = PendingWrite::new(cx.view, request);
-    if !makes_others_wait(request) {
-        let may_fail = is_best_effort(request, pending_write.is_convergent);
+    let mut pending_write = PendingWrite { inquiry, ..PendingWrite::new(cx.view, request) };
+    if inquiry != Inquiry::Exclusive {
+        let may_fail = inquiry == Inquiry::Optional;
         let left_ms =
             if may_fail { pre_read_ms(cx.view, request, &place)? } else { request.left_ms };
         pending_write.hlc = request.request_id.map(|_| cx.timestamp());
@@ -363,6 +281,7 @@ impl PendingWrite {
         Self {
             request: Box::new(request.clone()),
             owner: PreReadOwner::Write,
+            inquiry: Inquiry::Optional,
             spare_ms: 0,
             is_convergent,
             name: None,
@@ -444,21 +363,15 @@ impl PendingWrite {
         deadline: Deadline,
         fault: Fault,
     ) {
-        let may_lose = (fault.is_unavailable() || matches!(fault, Fault::Damaged { .. }))
-            && self.request.op.key().is_some_and(|key| cx.is_timestamp_uncertain(key));
         if self.owner == PreReadOwner::Batch {
-            let why = if may_lose { Nack::ClockUncertain } else { Nack::Expired };
-            return self.notify_batch(cx, routing, Err(why));
+            return self.notify_batch(cx, routing, Err(Nack::Expired));
         }
-        let token = self.token();
-        let replica_set = &routing.place.replica_set;
-        let may_fail = is_best_effort(&self.request, self.is_convergent)
-            && !(may_lose && needs_majority(cx.view, &self.request, replica_set) == Ok(true));
+        let (token, inquiry) = (self.token(), self.inquiry);
         let request = self.resume(cx.now.mono, deadline);
-        if makes_others_wait(&request) {
+        if inquiry == Inquiry::Exclusive {
             cx.fail(routing.origin, fault);
             cx.queues.unblock_clients(routing.origin, token);
-        } else if request.left_ms == 0 || !may_fail {
+        } else if request.left_ms == 0 || inquiry == Inquiry::Required {
             cx.fail(routing.origin, fault);
         } else {
             sometimes!("a write went ahead after its pre-read found no majority");

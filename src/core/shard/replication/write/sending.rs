@@ -39,6 +39,20 @@ impl Sending<'_> {
         relay::send_to_sites(&relay, cx, self.depends_on);
     }
 
+    /// Sends the write tentatively to all of these holders.
+    pub(super) fn ask(self, cx: &mut Context<'_>) {
+        let Self { id, partition, left_ms, .. } = self;
+        self.replicas.send(cx, (id, 0), self.depends_on, |call| Message::Replicate {
+            call,
+            partition,
+            left_ms,
+            items: self.items.to_vec(),
+            repair: false,
+            is_tentative: true,
+            cause: Cause::Write,
+        });
+    }
+
     /// Sends the write to the holders for which `is_sent` holds, without a relay.
     pub(super) fn send_directly(self, cx: &mut Context<'_>, is_sent: impl Fn(NodeId) -> bool) {
         for (index, node) in self.replicas.waiting().filter(|&(_, node)| is_sent(node)) {

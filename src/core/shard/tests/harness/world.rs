@@ -62,6 +62,8 @@ pub(crate) struct Node {
     /// How long it takes for each message of another node. Later ones wait in order.
     pub message_cost_us: u64,
     busy_until_us: u64,
+    /// How far its wall clock is ahead of the others, in milliseconds.
+    pub skew_ms: u64,
 }
 
 /// A shard, its table, and the output that is waiting for durability.
@@ -210,15 +212,15 @@ impl World {
                 units,
                 message_cost_us: 0,
                 busy_until_us: 0,
+                skew_ms: 0,
             });
         }
         world.publish();
-        world.settle_clocks();
         world
     }
 
     /// A new world whose default bucket has the view `siblings`. The log does not order its writes,
-    /// so deletes and EXPIRE take the plain path, and no leader reads to be sure of its timestamp.
+    /// so deletes and EXPIRE take the plain path, and no write is tentative.
     pub(crate) fn keeping_siblings(mut self) -> Self {
         let view = Some(Concurrent::Siblings);
         self.change(&BucketChange { name: "default".into(), view, ..BucketChange::default() });
@@ -234,13 +236,6 @@ impl World {
             for unit in &mut node.units {
                 unit.shard.set_round_trips(estimates.clone().collect());
             }
-        }
-    }
-
-    /// Skips the seconds after a change of the members, in which writes read a majority first.
-    fn settle_clocks(&mut self) {
-        for unit in self.nodes.iter_mut().flat_map(|node| &mut node.units) {
-            unit.shard.settle_write_clock();
         }
     }
 
@@ -498,12 +493,13 @@ impl World {
     /// Hands over an input, or gives the jobs a few units.
     fn step_or_work(&mut self, node: usize, shard: usize, input: Option<Input>) {
         let actor = Actor::new(self.nodes[node].id.tag(), self.nodes[node].epoch);
+        let now = Now { unix_ms: self.now.unix_ms + self.nodes[node].skew_ms, ..self.now };
         let unit = &mut self.nodes[node].units[shard];
         let before = unit.table.log_len();
         let mut out = Output::default();
         match input {
-            Some(input) => unit.shard.step(self.now, input, &mut unit.table, &mut out),
-            None => unit.shard.work(self.now, &mut unit.table, &mut out, 3),
+            Some(input) => unit.shard.step(now, input, &mut unit.table, &mut out),
+            None => unit.shard.work(now, &mut unit.table, &mut out, 3),
         }
         for (_, record) in unit.table.log_from(before) {
             self.oracle.on_record(record, actor);

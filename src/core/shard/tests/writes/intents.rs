@@ -228,11 +228,16 @@ fn a_read_that_an_intent_outlasts_says_why() {
 }
 
 #[test]
-fn a_write_that_an_intent_outlasts_is_unknown_and_says_why() {
-    let reply = commit(cluster(3, 1), &["INCR"]).call(4, set("7"));
-    let Reply::Fault(fault) = reply else { panic!("{reply:?}") };
-    assert_eq!(fault.outcome(), Outcome::Unknown);
-    assert!(fault.to_string().contains("did not finish in time"), "{fault}");
+fn a_write_that_an_intent_outlasts_fails_and_says_why() {
+    for (level, outcome, why) in [
+        (Consistency::Quorum, Outcome::Unknown, "did not finish in time"),
+        (Consistency::Strict, Outcome::Refused, "unfinished transaction"),
+    ] {
+        let reply = commit(cluster(3, 1), &["INCR"]).call(4, at(level, set("7")));
+        let Reply::Fault(fault) = reply else { panic!("{reply:?}") };
+        assert_eq!(fault.outcome(), outcome);
+        assert!(fault.to_string().contains(why), "{fault}");
+    }
 }
 
 #[test]
@@ -313,7 +318,7 @@ fn a_replica_that_lost_its_data_delays_writes_until_it_has_its_locks_again() {
     let mut world = cluster(3, 1);
     world.restart_rebuilding(5);
     world.cut.extend([(4, 5), (4, 6)]);
-    let ticket = ask_patiently(&mut world, 6, set("7"));
+    let ticket = ask_patiently(&mut world, 6, at(Consistency::Quorum, set("7")));
     pass(&mut world, 3_500);
     assert_eq!(world.replies.get(&ticket), None);
     heal(&mut world);

@@ -1,6 +1,7 @@
 //! Idempotency: a request with an id is applied once, however often and through whichever node it
 //! arrives.
 
+use crate::api::Consistency;
 use crate::api::{
     Attempt, BatchKind, Fault, Item, Known, Op, Read, Reply, Request, RequestId, WriteContext,
     Written,
@@ -237,10 +238,11 @@ fn a_paused_leader_does_not_repeat_a_write_with_a_clients_id_whatever_its_clock(
 }
 
 #[test]
-fn a_forwarded_write_with_a_current_id_reads_no_other_replica() {
+fn a_forwarded_write_at_quorum_with_a_current_id_reads_no_other_replica() {
     let (mut world, key) = (World::new(1, 10, 1, 3, 1, CALM), Key::plain("k"));
     let (id, leader) = (RequestId::of_time(world.now.unix_ms, 7), world.place(&key).1[0]);
-    forward(&mut world, leader, 5, &with_id(id.0, put(&key, "1", WriteContext::Known)));
+    let write = Request { level: Consistency::Quorum, ..put(&key, "1", WriteContext::Known) };
+    forward(&mut world, leader, 5, &with_id(id.0, write));
     assert!(world.table(leader, &key).holds(&key).has_value());
 }
 
@@ -353,7 +355,7 @@ fn an_outcome_is_applied_where_a_replica_knows_of_the_write() {
     let key = Key::plain("k");
     let request = Request { request_id: Some(timed(1)), ..put(&key, "1", WriteContext::Known) };
     world.cut.extend([(0, 1), (0, 2)]);
-    world.call(0, Request { left_ms: 50, ..request.clone() });
+    world.call(0, Request { left_ms: 50, level: Consistency::Quorum, ..request.clone() });
     world.cut.clear();
     world.publish();
     for node in 0..3 {

@@ -241,7 +241,15 @@ fn value_path() -> Vec<(&'static str, Frame)> {
     let ack = Message::ReplicateAck { call, refusal: Some(Nack::NotOwner) };
     let replicate = |cause| {
         let items = items.clone();
-        Frame::Shard(Message::Replicate { call, partition, left_ms, items, repair: true, cause })
+        Frame::Shard(Message::Replicate {
+            call,
+            partition,
+            left_ms,
+            items,
+            repair: true,
+            is_tentative: false,
+            cause,
+        })
     };
     vec![
         ("hello", Frame::Hello(fixed_greeting())),
@@ -257,7 +265,10 @@ fn value_path() -> Vec<(&'static str, Frame)> {
         ("replicate_batch", Frame::Shard(batch)),
         ("replicate_ack", Frame::Shard(ack)),
         ("read", Frame::Shard(fixed_read(key, None))),
-        ("read_reply", Frame::Shard(Message::ReadReply { call, answer, witness: None })),
+        (
+            "read_reply",
+            Frame::Shard(Message::ReadReply { call, answer, witness: None, is_unconfirmed: false }),
+        ),
         ("count", Frame::Shard(Message::Count { call, partition, bucket: BucketId(0) })),
         ("hint", Frame::Shard(Message::Hint { call, partition, left_ms, target, item: kept })),
     ]
@@ -282,7 +293,10 @@ fn sessions() -> Vec<(&'static str, Frame)> {
         ("forward_in_session", Message::Forward { call, partition, request }),
         ("forward_reply_in_session", Message::ForwardReply { call, reply: Box::new(reply) }),
         ("read_in_session", fixed_read(key, Some(Box::new(seen)))),
-        ("read_reply_in_session", Message::ReadReply { call, answer, witness }),
+        (
+            "read_reply_in_session",
+            Message::ReadReply { call, answer, witness, is_unconfirmed: true },
+        ),
     ];
     messages.map(|(name, message)| (name, Frame::Shard(message))).to_vec()
 }

@@ -173,6 +173,20 @@ impl MajorityRead {
         self.included.is_some() && snapshot.objects.iter().enumerate().any(has_sibling)
     }
 
+    /// Whether the second read shows a sibling that wins over the plain write that the first found.
+    /// That write may be unconfirmed, and have begun after its sibling was acknowledged.
+    pub(super) fn outranks_first_read(&self, snapshot: &Snapshot) -> bool {
+        let is_outranked = |(index, (key, _)): (usize, &(Key, _))| {
+            let first = &snapshot.objects[key];
+            first.winner().filter(|winner| !winner.dot.actor.is_log()).is_some_and(|winner| {
+                let later = self.merged(index, first);
+                later.dots().any(|dot| dot == winner.dot)
+                    && later.entries.iter().any(|entry| entry.rank() > winner.rank())
+            })
+        };
+        self.included.is_none() && self.keys.iter().enumerate().any(is_outranked)
+    }
+
     /// Whether a quorum has answered. If a request wants more replicas, they are awaited briefly.
     pub(crate) fn has_enough_answers(
         &self,

@@ -54,6 +54,8 @@ pub(super) struct Round {
     wanted: Option<BTreeSet<Key>>,
     /// Whether the keys are read again, because the index alone could not rank a version.
     needs_timestamps: bool,
+    /// Whether the keys are read again, because the first read may have found an unconfirmed write.
+    is_reread: bool,
     pub(super) snapshot: Snapshot,
     /// Keys whose only copy is corrupt.
     corrupt: BTreeSet<Key>,
@@ -170,13 +172,17 @@ impl Round {
         round
     }
 
-    /// Begins the local read again, if `read` has found a sibling of a version that the leader took
-    /// from the index. Without its timestamp, that version would lose against any other.
-    pub(super) fn reread_for_timestamps(&mut self, read: &MajorityRead) -> Option<LocalRead> {
-        if self.wanted.is_none() || self.needs_timestamps || !read.meets_stand_in(&self.snapshot) {
+    /// Begins the local read again, if `read` cannot be relied on. Each reason counts once.
+    pub(super) fn reread(&mut self, read: &MajorityRead) -> Option<LocalRead> {
+        if self.wanted.is_some() && !self.needs_timestamps && read.meets_stand_in(&self.snapshot) {
+            // Without its timestamp, a version from the index would lose against any other.
+            self.needs_timestamps = true;
+        } else if !self.is_reread && read.outranks_first_read(&self.snapshot) {
+            self.is_reread = true;
+        } else {
             return None;
         }
-        (self.snapshot, self.needs_timestamps) = (Snapshot::default(), true);
+        self.snapshot = Snapshot::default();
         Some(LocalRead::new(&self.waiters))
     }
 

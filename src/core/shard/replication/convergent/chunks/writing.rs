@@ -21,6 +21,7 @@ use crate::hash::{Key, PartitionId};
 use crate::limits::WHOLE_COLLECTION_BYTES_MAX;
 use crate::ordering::CollectMap;
 use crate::shard::calls::Context;
+use crate::shard::replication::write::inquiry::Inquiry;
 use crate::shard::replication::write::pre_read::Asked;
 use crate::shard::replication::write::{Versions, pre_read};
 use crate::shard::view::Routing;
@@ -90,7 +91,7 @@ pub(crate) fn gather(
         ConvergentWrite::of(&request.op).expect("the caller matched it");
     let Request { level, r, w, left_ms, .. } = *request;
     let mut get = Request { level, r, w, left_ms, ..Request::new(Op::Get { key: key.clone() }) };
-    let may_fail = pre_read::is_best_effort(request, true) && !reads_all(edit);
+    let may_fail = Inquiry::of_convergent(request) == Inquiry::Optional && !reads_all(edit);
     if !has_quorum {
         (get.level, get.r, get.w) = (Consistency::One, None, None);
     } else if may_fail {

@@ -1,0 +1,79 @@
+//! What a replica remembers of tentative writes (`replication/write/tentative.rs`). Nothing here is
+//! stored.
+
+use smallvec::SmallVec;
+
+use super::Partition;
+use crate::causality::{Dot, NodeId, Object, VersionVector};
+use crate::hash::Token;
+use crate::planted::{Bug, planted};
+use crate::time::{Hlc, Mono};
+
+#[derive(Debug, Default)]
+pub(crate) struct TentativeWrites {
+    /// This replica's own writes that no peer has accepted yet.
+    open: SmallVec<[(Token, Dot); 2]>,
+    /// The number of its last dot that no peer may have accepted, although it is no longer open.
+    pub(super) unconfirmed_upto: u64,
+    /// The highest dot of each other leader that this replica has refused.
+    refused: VersionVector,
+    /// Until this time, writes read a majority first, because a tentative one has met a rival.
+    pub(crate) paused_until: Mono,
+}
+
+impl TentativeWrites {
+    /// Whether this replica must not show a key yet.
+    #[inline]
+    pub(crate) fn hides(&self, token: Token) -> bool {
+        !self.open.is_empty()
+            && self.open.iter().any(|&(other, _)| other == token)
+            && !planted(Bug::TentativeWriteShown)
+    }
+
+    pub(crate) fn open(&mut self, token: Token, dot: Dot) {
+        self.open.push((token, dot));
+    }
+
+    pub(crate) fn close(&mut self, dot: Dot) {
+        if let Some(index) = self.open.iter().position(|&(_, other)| other == dot) {
+            self.open.swap_remove(index);
+        }
+    }
+
+    /// Notes that a write has ended without a verdict.
+    pub(crate) fn leave_unconfirmed(&mut self, dot: Dot) {
+        self.unconfirmed_upto = self.unconfirmed_upto.max(dot.seq);
+    }
+
+    /// Notes a refusal, which must hold for every later copy of the message too.
+    pub(crate) fn refuse(&mut self, dot: Dot) {
+        self.refused.raise_to(dot);
+    }
+}
+
+impl Partition {
+    /// Whether the winner of `object` is a write of this node that no peer may have accepted.
+    #[inline]
+    pub(crate) fn is_unconfirmed(&self, me: NodeId, object: &Object) -> bool {
+        object.winner().is_some_and(|winner| {
+            let Dot { actor, seq } = winner.dot;
+            actor.tag() == me.tag()
+                && (Some(actor) != self.actor || seq <= self.tentative.unconfirmed_upto)
+        })
+    }
+
+    /// The timestamp that a peer's write must exceed, if it would not win here. `sent` holds only
+    /// that write, and `stored` is this replica's object. A vote counts like the value in it.
+    pub(crate) fn outranks(&self, token: Token, stored: &Object, sent: &Object) -> Option<Hlc> {
+        let write = sent.winner()?;
+        let voted = self.doubt.entry.iter().flat_map(|entry| &entry.items);
+        let voted = voted.filter(|item| item.key.token == token).map(|item| &item.object);
+        let versions = voted.chain([stored]).flat_map(|object| &object.entries);
+        let mut rivals = versions.clone().filter(|entry| !sent.ctx.covers(entry.dot));
+        let loses = self.tentative.refused.covers(write.dot)
+            || stored.ctx.covers(write.dot)
+            || stored.dots().any(|dot| dot.actor == write.dot.actor && dot > write.dot)
+            || rivals.any(|entry| entry.rank() > write.rank());
+        loses.then(|| versions.map(|entry| entry.hlc).max().unwrap_or_default())
+    }
+}

@@ -1,0 +1,43 @@
+//! A peer's side of a tentative write (`write/tentative.rs`).
+
+use crate::causality::Object;
+use crate::hash::PartitionId;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::calls::Context;
+use crate::shard::protocol::{Nack, ReplicaItem};
+use crate::shard::replica::Duty;
+
+/// Why this replica does not accept a tentative write over its `stored` object.
+pub(crate) fn objection(
+    cx: &Context<'_>,
+    partition: PartitionId,
+    item: &ReplicaItem,
+    stored: &Object,
+) -> Option<Nack> {
+    let (owned, token) = (cx.partitions.owned(partition)?, item.key.token);
+    // Only an acceptance, here or at the other peer, lets the dot leave its leader.
+    if item.dots.iter().all(|&dot| owned.clock().contains(dot)) {
+        return None;
+    }
+    if !owned.may(Duty::ServeReads) || owned.doubt.is_total && owned.doubt.concerns(owned, None) {
+        return Some(Nack::Rebuilding);
+    }
+    if planted(Bug::OutrankedWriteAccepted) {
+        return None;
+    }
+    let floor = owned.outranks(token, stored, &item.object)?;
+    sometimes!("a tentative write was outranked");
+    Some(Nack::Outranked(floor))
+}
+
+/// Makes the refusal of a tentative write final.
+pub(crate) fn remember_refusal(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    items: &[ReplicaItem],
+) {
+    if let Some(owned) = cx.partitions.owned_mut(partition) {
+        items.iter().flat_map(|item| &item.dots).for_each(|&dot| owned.tentative.refuse(dot));
+    }
+}

@@ -1,0 +1,157 @@
+//! A SET at `strict` wins over every earlier one, whatever the clocks say.
+
+use super::harness::world::{Faults, World, get, node_id, put};
+use crate::api::{Outcome, Reply, Request, RequestId, WriteContext};
+use crate::hash::Key;
+use crate::shard::protocol::{Input, Message};
+
+const HOUR_MS: u64 = 3_600_000;
+
+fn key() -> Key {
+    Key::plain("k")
+}
+
+fn set(value: impl ToString) -> Request {
+    put(&key(), value.to_string(), WriteContext::Known)
+}
+
+/// A world in which only a write's own messages spread it.
+fn world(seed: u64, nodes: usize, replicas: usize) -> World {
+    let faults = Faults { delay_us: 300, sync_us: 300, ..Faults::default() };
+    let mut world = World::new(seed, nodes, 1, replicas, 1, faults);
+    world.loses_syncs = true;
+    world
+}
+
+fn pass(world: &mut World, ms: u64) {
+    world.run_until(world.now.mono.plus_ms(ms));
+}
+
+fn shown(reply: &Reply) -> String {
+    let Reply::Read(read) = reply else { panic!("{reply:?}") };
+    read.siblings.first().map_or(String::new(), |it| it.payload.escape_ascii().to_string())
+}
+
+/// Acknowledges "first" through a node whose clock is an hour ahead, without the replica `late`.
+fn set_first_without(world: &mut World, fast: usize, late: usize) {
+    world.nodes[fast].skew_ms = HOUR_MS;
+    world.cut.insert((fast.min(late), fast.max(late)));
+    assert!(world.call(fast, set("first")).has_written());
+    pass(world, 5);
+    world.cut.clear();
+}
+
+/// Delivers the withheld messages for which `passes` holds, until there are none.
+fn deliver(world: &mut World, passes: impl Fn(usize, usize, &Message) -> bool) {
+    loop {
+        pass(world, 1);
+        let withheld = world.withheld.as_mut().unwrap();
+        let due: Vec<_> = withheld.extract_if(.., |it| passes(it.0, it.1, &it.2)).collect();
+        if due.is_empty() {
+            return;
+        }
+        for (from, to, message) in due {
+            world.step(to, 0, Input::Peer { from: node_id(from), message });
+        }
+    }
+}
+
+#[test]
+fn a_set_wins_over_an_earlier_one_that_its_leader_has_missed() {
+    for (nodes, replicas) in [(3, 3), (5, 3), (4, 4), (5, 5)] {
+        for (via, has_id) in (0..nodes).flat_map(|via| [(via, false), (via, true)]) {
+            let mut world = world(1, nodes, replicas);
+            let (_, holders) = world.place(&key());
+            let late = if holders[1..].contains(&via) { via } else { holders[1] };
+            set_first_without(&mut world, holders[0], late);
+            let request_id = has_id.then_some(RequestId(7));
+            let reply = world.call(via, Request { request_id, ..set("second") });
+            assert!(reply.has_written(), "{reply:?}");
+            for reader in 0..nodes {
+                let value = shown(&world.call(reader, get(&key())));
+                assert_eq!(value, "second", "{nodes} nodes, {replicas} replicas, via {via}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_uncontended_set_sends_one_message_to_each_peer_and_reads_nothing() {
+    let mut world = world(1, 3, 3);
+    world.withheld = Some(Vec::new());
+    let ticket = world.ask(0, 0, set("a"));
+    pass(&mut world, 1);
+    let count = |is: fn(&Message) -> bool| {
+        world.withheld.iter().flatten().filter(|it| is(it.2.unfenced().1)).count()
+    };
+    assert_eq!(count(|it| matches!(it, Message::Replicate { is_tentative: true, .. })), 2);
+    assert_eq!(count(|it| matches!(it, Message::Read { .. })), 0);
+    deliver(&mut world, |from, to, _| from + to == 1);
+    assert!(world.replies[&ticket].has_written());
+}
+
+#[test]
+fn a_refusal_and_a_silence_leave_the_outcome_unknown() {
+    let mut world = world(1, 3, 3);
+    set_first_without(&mut world, 0, 2);
+    world.withheld = Some(Vec::new());
+    let ticket = world.ask(2, 0, set("second"));
+    deliver(&mut world, |from, to, _| from != 0 && to != 0);
+    pass(&mut world, 3_000);
+    assert!(
+        matches!(&world.replies[&ticket], Reply::Fault(it) if it.outcome() == Outcome::Unknown)
+    );
+    world.withheld = None;
+    assert!(world.call(2, set("third")).has_written());
+    assert_eq!(shown(&world.call(0, get(&key()))), "third");
+}
+
+/// The reader at node 1 has its own answer from before the first SET, and that of node 2 from after
+/// the second one was stored there.
+#[test]
+fn a_slow_read_does_not_show_a_set_that_has_never_won() {
+    for restarts in [false, true] {
+        let mut world = world(1, 3, 3);
+        world.withheld = Some(Vec::new());
+        let read = world.ask(1, 0, Request { left_ms: 30_000, ..get(&key()) });
+        pass(&mut world, 1_500);
+        let withheld = world.withheld.take().unwrap();
+        let (.., question) = withheld.into_iter().find(|it| (it.0, it.1) == (1, 2)).unwrap();
+        set_first_without(&mut world, 0, 2);
+        world.withheld = Some(Vec::new());
+        world.ask(2, 0, set("second"));
+        pass(&mut world, 5);
+        if restarts {
+            world.crash(2);
+            world.restart(2);
+        }
+        world.step(2, 0, Input::Peer { from: node_id(1), message: question });
+        let is_of_read = |message: &Message| !matches!(message, Message::Replicate { .. });
+        for _ in 0..30 {
+            deliver(&mut world, |from, to, message| from + to == 3 && is_of_read(message));
+            pass(&mut world, 100);
+        }
+        world.withheld = None;
+        pass(&mut world, 10_000);
+        assert_eq!(shown(&world.replies[&read]), "first", "restarts: {restarts}");
+    }
+}
+
+#[test]
+fn a_hot_key_starves_no_reader_and_no_writer() {
+    for seed in 0..10 {
+        let mut world = world(seed, 3, 3);
+        world.nodes[0].skew_ms = HOUR_MS * (seed % 2);
+        let mut tickets = Vec::new();
+        for number in 0..600 {
+            let request = if number % 4 == 0 { get(&key()) } else { set(number) };
+            tickets.push(world.ask(number % 3, 0, Request { left_ms: 20, ..request }));
+            world.run_until(crate::time::Mono(world.now.mono.0 + 80));
+        }
+        pass(&mut world, 30);
+        for ticket in tickets {
+            let reply = &world.replies[&ticket];
+            assert!(!matches!(reply, Reply::Fault(_)), "seed {seed}: {reply:?}");
+        }
+    }
+}
