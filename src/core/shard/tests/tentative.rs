@@ -1,7 +1,9 @@
 //! A SET at `strict` wins over every earlier one, whatever the clocks say.
 
+use std::fmt::Display;
+
 use super::harness::world::{Faults, World, get, node_id, put};
-use crate::api::{Outcome, Reply, Request, RequestId, WriteContext};
+use crate::api::{Cause, Outcome, Reply, Request, RequestId, WriteContext};
 use crate::hash::Key;
 use crate::shard::protocol::{Input, Message};
 
@@ -11,7 +13,7 @@ fn key() -> Key {
     Key::plain("k")
 }
 
-fn set(value: impl ToString) -> Request {
+fn set(value: impl Display) -> Request {
     put(&key(), value.to_string(), WriteContext::Known)
 }
 
@@ -126,13 +128,14 @@ fn a_slow_read_does_not_show_a_set_that_has_never_won() {
             world.restart(2);
         }
         world.step(2, 0, Input::Peer { from: node_id(1), message: question });
-        let is_of_read = |message: &Message| !matches!(message, Message::Replicate { .. });
-        for _ in 0..30 {
+        let is_of_read = |message: &Message| {
+            !matches!(message, Message::Replicate { cause: Cause::Write | Cause::Sync, .. })
+        };
+        for _ in 0..60 {
             deliver(&mut world, |from, to, message| from + to == 3 && is_of_read(message));
             pass(&mut world, 100);
         }
-        world.withheld = None;
-        pass(&mut world, 10_000);
+        deliver(&mut world, |_, _, _| true);
         assert_eq!(shown(&world.replies[&read]), "first", "restarts: {restarts}");
     }
 }

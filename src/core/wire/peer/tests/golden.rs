@@ -194,6 +194,7 @@ fn replies() -> Vec<Reply> {
     ]
 }
 
+#[expect(clippy::too_many_lines, reason = "it is one table")]
 fn value_path() -> Vec<(&'static str, Frame)> {
     let (call, partition, left_ms) = (CallId(0x0201), PartitionId(0x0403), 1_000);
     let key = Key::new(BucketId(0), Bytes::from_static(b"key"));
