@@ -74,6 +74,7 @@ pub use scenario::file::ParseError;
 pub use scenario::hardware::{DiskFaults, NetworkFaults};
 pub use scenario::options::Options;
 pub use scenario::ordered::{Conditional, Verb};
+pub use scenario::strict::{CommandKinds, Strict};
 pub use scenario::{
     Action, Answered, Context, Expectation, Forgery, ONLY_IF, Operation, Place, Request, Scenario,
     Step,

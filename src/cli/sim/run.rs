@@ -29,6 +29,7 @@ Examples:
   peerage sim run --seeds 50 --from 1000    seeds 1,000 to 1,049
   peerage sim run --campaign batch          fresh seeds; the same command resumes after a stop
   peerage sim run --seed 17                 one seed, with a detailed verdict
+  peerage sim run --profile strict          do default settings answer as one Redis server?
   peerage sim run cable.toml                a scenario file
   peerage sim run cable.toml --traffic t    with the saved output of `redis-cli monitor`
   peerage sim run cable.toml --seeds 100    the same scenario with 100 seeds

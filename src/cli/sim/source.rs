@@ -4,11 +4,12 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::builder::PossibleValuesParser;
+use clap::{Args, ValueEnum};
 use peerage_core::api::Mode;
 use peerage_core::planted::{self, Bug};
 use peerage_sim::rehearsal::Keep;
-use peerage_sim::{Outcome, Scenario};
+use peerage_sim::{CommandKinds, Outcome, Scenario};
 
 use super::files;
 use crate::cli::failure::Failure;
@@ -26,6 +27,17 @@ pub(super) struct SourceFlags {
     /// Plant this bug to test that the simulator detects it; see `sim list-faults --planted`
     #[arg(long, value_name = "NAME")]
     planted: Option<String>,
+    /// Draw the random scenarios from this profile instead of the general mix
+    #[arg(long, value_enum)]
+    #[arg(conflicts_with_all = ["file", "traffic", "mode", "conditional", "sites"])]
+    profile: Option<Profile>,
+    /// Leave these kinds of command out of the strict profile
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', requires = "profile")]
+    #[arg(value_parser = PossibleValuesParser::new(CommandKinds::NAMES))]
+    without: Vec<String>,
+    /// Run the strict profile in linearizable buckets instead of databases
+    #[arg(long, requires = "profile")]
+    linearizable: bool,
     /// Run every random scenario in this mode [default: as drawn from the seed]
     #[arg(long, value_name = "MODE", value_parser = mode, conflicts_with = "file")]
     mode: Option<Mode>,
@@ -58,6 +70,13 @@ pub(super) struct SourceFlags {
     sites: bool,
 }
 
+/// Values of `--profile`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Profile {
+    /// Default settings, wrong clocks, and Redis clients that expect the answers of one server
+    Strict,
+}
+
 /// The loaded scenario selection.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
@@ -68,6 +87,10 @@ pub(super) struct Source {
     /// The scenario of the file, if there is one.
     file: Option<Scenario>,
     planted: Option<Bug>,
+    profile: Option<Profile>,
+    /// The kinds of command that the strict clients leave out.
+    without: Vec<String>,
+    forces_linearizable: bool,
     /// The mode that random scenarios must have, and whether they must have conditional writes.
     forced: Option<(Mode, bool)>,
     forces_search: bool,
@@ -102,7 +125,12 @@ impl SourceFlags {
         if let Some(mode) = self.mode {
             words = format!("{words} --mode {}", mode.name());
         }
+        if !self.without.is_empty() {
+            words = format!("{words} --without {}", self.without.join(","));
+        }
         let flags = [
+            ("profile strict", self.profile == Some(Profile::Strict)),
+            ("linearizable", self.linearizable),
             ("conditional", self.conditional),
             ("search", self.search),
             ("transactions", self.transactions),
@@ -124,6 +152,9 @@ impl SourceFlags {
             path: self.file.clone().unwrap_or_default(),
             file,
             planted,
+            profile: self.profile,
+            without: self.without.clone(),
+            forces_linearizable: self.linearizable,
             forced,
             forces_search,
             adds_transactions,
@@ -157,11 +188,17 @@ impl Source {
                 scenario.options.seed = seed;
                 scenario
             }
+            (None, seed) if self.profile == Some(Profile::Strict) => {
+                Scenario::strict(seed.unwrap_or(1))
+            }
             (None, seed) => {
                 let (mode, is_conditional) = self.forced.unzip();
                 Scenario::random_in(seed.unwrap_or(1), mode, is_conditional == Some(true))
             }
         };
+        let strict = &mut scenario.options.strict;
+        strict.commands = strict.commands.filter(|name| self.without.iter().all(|it| it != name));
+        strict.is_linearizable |= self.forces_linearizable;
         if self.adds_sites {
             scenario.options.draw_sites();
         }

@@ -26,6 +26,9 @@ const STEP_US: u64 = 2_000;
 pub(crate) struct Clocks(Vec<(Cause, WallClock)>);
 
 impl Clocks {
+    /// Clocks that have never been wrong.
+    pub(crate) const RIGHT: Self = Self(Vec::new());
+
     /// Must be called after a fault that may have changed a clock.
     pub(crate) fn observe(&mut self, fault: &'static str, hosts: &Hosts, now_us: u64) {
         for (place, host) in hosts.iter().enumerate() {

@@ -1,5 +1,4 @@
-//! A linearizability checker: is there one order of all operations that respects real time and
-//! explains every result?
+//! The linearizability oracle of the newline-JSON clients, whose typed requests act on registers.
 //!
 //! It knows only what clients sent and were told. An operation with an unknown outcome may take
 //! effect at any time after it began, or never. Keys that share a batch are checked together.
@@ -8,10 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use peerage_core::hash::Key;
-use peerage_core::ordering::OrderBy;
 
 use super::clocks::{Clocks, MISJUDGED_EXPIRY};
-use super::order::{Specification, Timing};
+use super::order::{self, Model, Timing};
 use super::{History, rollbacks};
 
 /// A search that fails is slow, so one that only decides whether an excuse is needed ends early.
@@ -72,16 +70,8 @@ pub(crate) struct Observed {
 /// A value with its expiry, or nothing.
 type Cell = Option<(Bytes, Option<u64>)>;
 
-/// The steps that a class of calls shares, and when each of them began.
-type UnknownCalls = (Vec<(Key, Action)>, Vec<u64>);
-
-/// The calls on one group of keys.
-struct Search<'a> {
-    /// In the order of their beginning.
-    completed: Vec<&'a Call>,
-    /// Calls with an unknown outcome. Those that do the same are interchangeable, so they form one
-    /// class and are used in the order of their beginning.
-    unknown: Vec<UnknownCalls>,
+/// The specification for the calls on one group of keys.
+struct Registers<'a> {
     /// The values that calls have returned or compared with.
     seen: BTreeSet<&'a Bytes>,
     /// `None` if no clock counts as wrong.
@@ -128,15 +118,17 @@ fn find_disorder(
     clocks: &Clocks,
     history: &mut History,
 ) -> Option<String> {
-    let strict = Search::new(calls, None);
+    let strict = Registers::new(calls, None);
     let from_us = calls.iter().map(|call| call.began_us).min()?;
+    let exact = strict.generalised(calls.iter().map(|&call| call.clone()));
     let Some(cause) = clocks.wrong_during(from_us..=history.now_us) else {
-        return strict.timing().search(&strict).err();
+        return order::check(&strict, &exact).err();
     };
-    strict.timing().search_up_to(&strict, STRICT_STATES_PER_CALL * calls.len()).err()?;
-    let skewed: Vec<Call> = calls.iter().map(|call| call.by_wrong_clocks(clocks)).collect();
-    let lenient = Search::new(&skewed.iter().collect::<Vec<_>>(), Some(clocks));
-    let text = lenient.timing().search(&lenient).err();
+    if order::has_order(&strict, &exact, STRICT_STATES_PER_CALL * calls.len()) {
+        return None;
+    }
+    let skewed = strict.generalised(calls.iter().map(|call| call.by_wrong_clocks(clocks)));
+    let text = order::check(&Registers::new(calls, Some(clocks)), &skewed).err();
     history.excuse(MISJUDGED_EXPIRY, key, text.is_none().then_some(cause));
     text
 }
@@ -182,7 +174,7 @@ impl Call {
     }
 }
 
-impl<'a> Search<'a> {
+impl<'a> Registers<'a> {
     /// Whether a value that is due at one time, and was found expired by another, may show again.
     fn may_revive(&self, due_us: u64, found_us: u64) -> bool {
         self.clocks.is_some_and(|clocks| {
@@ -191,30 +183,24 @@ impl<'a> Search<'a> {
     }
 
     fn new(calls: &[&'a Call], clocks: Option<&'a Clocks>) -> Self {
-        let (mut completed, mut open): (Vec<&Call>, Vec<&Call>) =
-            calls.iter().partition(|call| call.ended.is_some());
-        completed.order_by_key(|call| call.began_us);
-        open.order_by_key(|call| call.began_us);
-        let results = completed.iter().flat_map(|&call| &call.ended).flat_map(|(_, all)| all);
+        let results = calls.iter().flat_map(|&call| &call.ended).flat_map(|(_, all)| all);
         let guards = calls.iter().flat_map(|&call| &call.steps).filter_map(|(_, action)| {
             let Action::Write { guard: Guard::Holds(value), .. } = action else { return None };
             value.as_ref()
         });
         let seen: BTreeSet<&Bytes> =
             results.filter_map(|result| result.value.as_ref()).chain(guards).collect();
-        let mut classes: BTreeMap<_, Vec<u64>> = BTreeMap::new();
-        for call in open {
-            let steps = call.steps.iter().map(|(key, it)| (key.clone(), generalise(it, &seen)));
-            classes.entry(steps.collect::<Vec<_>>()).or_default().push(call.began_us);
-        }
-        Self { completed, unknown: classes.into_iter().collect(), seen, clocks }
+        Self { seen, clocks }
     }
 
-    fn timing(&self) -> Timing {
-        let span = |call: &&Call| Some((call.began_us, call.ended.as_ref()?.0));
-        let spans = |class: &UnknownCalls| class.1.iter().map(|&at_us| (at_us, u64::MAX)).collect();
-        let completed = self.completed.iter().filter_map(span).collect();
-        Timing { completed, unknown: self.unknown.iter().map(spans).collect() }
+    /// The same calls, of which those with an unknown outcome are as much alike as possible.
+    fn generalised(&self, calls: impl Iterator<Item = Call>) -> Vec<Call> {
+        let mut calls: Vec<Call> = calls.collect();
+        let unknown = calls.iter_mut().filter(|call| call.ended.is_none());
+        for (_, action) in unknown.flat_map(|call| &mut call.steps) {
+            *action = generalise(action, &self.seen);
+        }
+        calls
     }
 
     /// The contents that a cell may stand for, as far as any call could tell them apart.
@@ -267,21 +253,27 @@ impl<'a> Search<'a> {
     }
 }
 
-impl Specification for Search<'_> {
+impl Model for Registers<'_> {
+    type Call = Call;
     type Store = BTreeMap<Key, Cell>;
 
-    fn after_completed(&self, cells: &Self::Store, index: usize) -> Vec<Self::Store> {
-        let call = self.completed[index];
-        let (ended_us, results) = call.ended.as_ref().expect("it is completed");
-        self.outcomes(cells, &call.steps, *ended_us, Some(results))
+    const IS_TIMED: bool = true;
+
+    fn timing(&self, call: &Call, _history: &[Call]) -> Timing {
+        let span = (call.began_us, call.ended_us());
+        Timing { span, is_completed: call.ended.is_some(), after: None }
     }
 
-    fn after_unknown(&self, cells: &Self::Store, class: usize, by_us: u64) -> Vec<Self::Store> {
-        self.outcomes(cells, &self.unknown[class].0, by_us, None)
+    fn step(&self, cells: &Self::Store, call: &Call, by_us: u64) -> Vec<Self::Store> {
+        match &call.ended {
+            Some((ended_us, results)) => {
+                self.outcomes(cells, &call.steps, *ended_us, Some(results))
+            }
+            None => self.outcomes(cells, &call.steps, by_us, None),
+        }
     }
 
-    fn is_passive(&self, index: usize) -> bool {
-        let call = self.completed[index];
+    fn is_passive(&self, call: &Call) -> bool {
         let results = call.ended.iter().flat_map(|(_, results)| results);
         call.steps
             .iter()
@@ -289,19 +281,17 @@ impl Specification for Search<'_> {
             .all(|((_, action), result)| *action == Action::Read || result.wrote == Some(false))
     }
 
-    /// The call at which the search got stuck, and those just before it.
-    fn describe(&self, index: usize) -> String {
-        let line = |call: &&Call| {
-            let steps =
-                call.steps.iter().map(|(key, it)| format!("{} {it:?}", key.bytes.escape_ascii()));
-            let (ended_us, results) = call.ended.as_ref().expect("it is completed");
-            let steps = steps.collect::<Vec<_>>().join(", ");
-            let text = format!("[{}..{ended_us} us] {steps} -> {results:?}", call.began_us);
-            text.replace("........", "")
-        };
-        let before: Vec<_> =
-            self.completed[index.saturating_sub(3)..index].iter().map(line).collect();
-        format!("{}, after {}", line(&self.completed[index]), before.join("; "))
+    fn are_alike(&self, one: &Call, other: &Call) -> bool {
+        one.steps == other.steps
+    }
+
+    fn describe(&self, call: &Call) -> String {
+        let steps =
+            call.steps.iter().map(|(key, it)| format!("{} {it:?}", key.bytes.escape_ascii()));
+        let steps = steps.collect::<Vec<_>>().join(", ");
+        let results =
+            call.ended.as_ref().map_or_else(|| "unknown".into(), |it| format!("{:?}", it.1));
+        format!("{steps} -> {results}").replace("........", "")
     }
 }
 

@@ -71,6 +71,8 @@
 //! * SP5: a backup at a cut has each such transaction whole or not at all.
 //! * SP7: once majorities are back, no lock outlives its owner by more than 3 s.
 //! * SP9: a script lists the keys that earlier scripts have left, with its own changes.
+//! * SS1, SS2: at the default level, all commands are strictly serializable, without any excuse;
+//!   enough of them succeed.
 //! * CT1: commands from the whole table answer as in a serial run, also in `MULTI` and scripts.
 //! * U1, U2: a subscriber gets only what was published, at most once; a message reaches as many
 //!   subscribers as `PUBLISH` reports, and in a healthy cluster all.

@@ -30,6 +30,7 @@ const OF_PROGRESS: &[&str] = &[
     "SP2",
     "SP4",
     "SP7",
+    "SS2",
     "V",
     "W5",
     "Z2",

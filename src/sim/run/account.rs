@@ -61,6 +61,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("SP5", options.spanning > 0 && is_causal),
         ("SP7", books.checked.contains("SP7")),
         ("SP9", books.checked.contains("SP9")),
+        ("SS1 SS2", options.strict.clients > 0),
         ("CT1", options.commands > 0),
         ("X1 X2 X4", options.mergers > 0 && is_causal),
         ("X3", books.checked.contains("X3")),

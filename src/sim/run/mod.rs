@@ -35,7 +35,7 @@ use crate::trace::tally::Tally;
 use crate::workloads::buckets::create_buckets;
 use crate::workloads::{
     self, cache, chains, commands, consumers, convergent, conversions, disaster, races, spanning,
-    transactions,
+    strict, transactions,
 };
 use crate::world::faults::Planner;
 use crate::world::{POLL_US, SETTLING_US, World};
@@ -139,6 +139,7 @@ pub(crate) fn run_phases(world: &mut World) {
         chains::create_bucket(world);
         spanning::create_bucket(world);
         commands::create_buckets(world);
+        strict::create_buckets(world);
         conversions::open(world);
         work(world);
         world.clients.stop();
@@ -147,6 +148,7 @@ pub(crate) fn run_phases(world: &mut World) {
         liveness::check_liveness(world);
         world.heal();
         check_final_state(world);
+        strict::check_history(world);
     } else {
         let text = world.hosts.states();
         world.truth.violate("V1 a cluster bootstraps", text);
@@ -304,6 +306,7 @@ fn check_final_state(world: &mut World) {
     races::check_final_state(world);
     spanning::check_final_state(world);
     commands::check_final_state(world);
+    strict::read_final_state(world);
     transactions::check_final_state(world);
     convergent::check_final_state(world);
     cache::check_final_state(world);

@@ -21,6 +21,7 @@ pub(crate) mod redis;
 pub(crate) mod rehearsal;
 pub(crate) mod ring_failure;
 pub(crate) mod sites;
+pub(crate) mod strict;
 
 use std::fmt;
 use std::sync::Arc;

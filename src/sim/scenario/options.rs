@@ -17,6 +17,7 @@ use super::hardware::{Costs, DiskFaults, NetworkFaults};
 use super::outage::Outage;
 use super::pin::Pin;
 use super::sites::{IndexSet, Sites};
+use super::strict::Strict;
 
 /// The parameters of a run. Times are in virtual microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +96,8 @@ pub struct Options {
     pub clock_every_us: u64,
     /// Largest jump of a wall clock, in milliseconds.
     pub clock_jump_ms: i64,
+    /// Largest offset that each wall clock has when the workload begins, in milliseconds.
+    pub clock_skew_ms: i64,
     /// The bug planted in the core; requires a build with planted bugs.
     pub planted: Option<Bug>,
     /// Mean time between link faults: a clogged link or a truncated message.
@@ -155,6 +158,8 @@ pub struct Options {
     pub spanning: u8,
     /// Redis clients that draw from the whole command table.
     pub commands: u8,
+    /// Redis clients that expect the answers of one Redis server.
+    pub strict: Strict,
     /// Whether an operator makes the racers' databases single partitions.
     pub single_partition: bool,
     /// Redis clients that write the counters, sets and hashes of a convergent bucket.
@@ -278,6 +283,7 @@ impl Options {
             pause_every_us: 0,
             clock_every_us: 0,
             clock_jump_ms: 60_000,
+            clock_skew_ms: 0,
             planted: None,
             link_every_us: 0,
             slow_node_every_us: 0,
@@ -308,6 +314,7 @@ impl Options {
             racers: 0,
             spanning: 0,
             commands: 0,
+            strict: Strict::default(),
             single_partition: false,
             mergers: 0,
             cachers: 0,
@@ -370,6 +377,7 @@ impl Options {
             self.racers,
             self.spanning,
             self.commands,
+            self.strict.clients,
             self.mergers,
             self.cachers,
             self.chain_writers,
@@ -397,6 +405,7 @@ impl Options {
     pub(crate) fn without_draws(self) -> Self {
         Self {
             clients: 0,
+            clock_skew_ms: 0,
             crash_every_us: 0,
             power_every_us: 0,
             partition_every_us: 0,

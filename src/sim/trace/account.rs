@@ -45,6 +45,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("R", "ring changes and rebuilds"),
     ("S", "sessions"),
     ("SP", "transactions across partitions"),
+    ("SS", "strict serializability"),
     ("T", "replaced and deleted values"),
     ("U", "subscriptions"),
     ("V", "availability"),

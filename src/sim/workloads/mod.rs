@@ -15,15 +15,18 @@ pub(crate) mod data_loss;
 pub(crate) mod disaster;
 mod final_reads;
 mod health_checks;
+mod model;
 mod overload;
 pub(crate) mod pipelines;
 pub(crate) mod races;
 pub(crate) mod rehearsed;
 mod ring_failures;
 pub(crate) mod spanning;
+pub(crate) mod strict;
 mod subscribers;
 mod trackers;
 pub(crate) mod transactions;
+mod verdict;
 
 use std::ops::Range;
 
@@ -48,6 +51,7 @@ use spanning::cuts::{self, Cuts};
 use spanning::heartbeats::{self, Heartbeats};
 use spanning::listings::Listings;
 use spanning::weak_writes::{self, WeakWriters};
+use strict::StrictClients;
 use subscribers::PubSub;
 use trackers::Trackers;
 use transactions::Transactions;
@@ -81,7 +85,8 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
     let commands = after(&beats, options.commands.into());
     let listings = after(&commands, usize::from(options.spanning > 0));
     let health_checks = after(&listings, options.health_checks.into());
-    let consumers = after(&health_checks, options.consumers.into());
+    let strict = after(&health_checks, options.strict.clients.into());
+    let consumers = after(&strict, options.consumers.into());
     let transactions = after(&consumers, options.transactions.into());
     let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
     let timed = racers.start..consumers.end;
@@ -106,6 +111,7 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
         Box::new(CommandClients::new(commands, &env.rng)),
         Box::new(Listings::new(listings)),
         Box::new(HealthChecks::new(health_checks)),
+        Box::new(StrictClients::new(strict, env)),
         Box::new(Consumers::new(consumers, &env.rng)),
     ];
     for (index, first) in piped.step_by(pipelines::CONNECTIONS).enumerate() {

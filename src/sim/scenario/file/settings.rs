@@ -9,6 +9,7 @@ use peerage_core::limits;
 use super::fields::{Fields, Parser, Value};
 use super::literals::{self, TIME_US_MAX};
 use crate::scenario::options::Options;
+use crate::scenario::strict::CommandKinds;
 
 /// One setting.
 pub(super) struct Setting {
@@ -32,6 +33,7 @@ enum Slot<'a> {
     Probability(&'a mut u32),
     Flag(&'a mut bool),
     Mode(&'a mut Mode),
+    Kinds(&'a mut CommandKinds),
 }
 
 /// The tables of settings, in the order in which they are written.
@@ -188,6 +190,16 @@ pub(super) const SETTINGS: &[Setting] = &[
     // Further clients that draw from all Redis commands (CT1). With `cachers` or `converters`, some
     // of their keys are also evicted or converted.
     setting("random", "commands", (0, 4), |o| Slot::Byte(&mut o.commands)),
+    // Further clients that expect the answers of one Redis server (SS1). With them, random faults
+    // stay within the assumptions of the default level.
+    setting("random", "strict_clients", (0, 8), |o| Slot::Byte(&mut o.strict.clients)),
+    // The [kinds of command](simulations.md#check-strict-serializability) that they send, such as
+    // `["get", "set", "pipeline"]`.
+    setting("random", "strict_commands", ANY, |o| Slot::Kinds(&mut o.strict.commands)),
+    // The keys that they share in each database.
+    setting("random", "strict_keys", (2, 6), |o| Slot::Byte(&mut o.strict.keys)),
+    // Whether they use linearizable buckets instead of databases.
+    setting("random", "strict_linearizable", ANY, |o| Slot::Flag(&mut o.strict.is_linearizable)),
     // Further clients that write the counters, sets and hashes of a convergent bucket at mixed
     // levels, mostly `local` with sites.
     setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.mergers)),
@@ -320,6 +332,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "large", (0, 1_000), |o| Slot::Short(&mut o.large)),
     // The largest clock jump, in either direction.
     setting("random", "clock_jump", ANY, |o| Slot::Jump(&mut o.clock_jump_ms)),
+    // The largest offset that each clock has from the start, in either direction.
+    setting("random", "clock_skew", ANY, |o| Slot::Jump(&mut o.clock_skew_ms)),
 ];
 
 const fn setting(
@@ -436,6 +450,11 @@ impl Setting {
                     .and_then(Mode::from_name)
                     .unwrap_or_default();
             }
+            Slot::Kinds(slot) => {
+                let name = |value| parser.word(value, "kind of command", &CommandKinds::NAMES);
+                let names = parser.list(value).unwrap_or_default().iter().filter_map(name);
+                *slot = CommandKinds::named(&names.collect::<Vec<_>>());
+            }
             Slot::Flag(slot) => *slot = parser.flag(value).unwrap_or_default(),
         }
     }
@@ -463,6 +482,9 @@ impl Slot<'_> {
             Self::Jump(ms) => literals::quoted(&literals::jump_text(**ms)),
             Self::Probability(per_million) => literals::probability_text(**per_million),
             Self::Mode(mode) => literals::quoted(mode.name()),
+            Self::Kinds(kinds) => {
+                format!("[{}]", kinds.names().map(literals::quoted).collect::<Vec<_>>().join(", "))
+            }
             Self::Flag(flag) => flag.to_string(),
         }
     }

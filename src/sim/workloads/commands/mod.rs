@@ -7,12 +7,12 @@
 //! writes, transactions and TTLs meet on those keys. In a run that has cachers or converters, many
 //! rounds are in a bucket that is also evicted from or converted.
 //!
-//! `workload` draws each `operation`, and `checker` searches for the serial run. The commands and
+//! `workload` draws each `operation`, and `serial_run` is the specification. The commands and
 //! that run come from [`peerage_core::redis::serial`].
 
-mod checker;
 mod operation;
 mod replies;
+mod serial_run;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -23,16 +23,16 @@ use rand::RngExt as _;
 
 use super::buckets::create_bucket_with;
 use super::final_reads::finish_reads;
+use super::verdict::judge;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::pace;
 use crate::clients::resp::Poll;
 use crate::clients::resp::replies::Reply;
 use crate::machines::{Family, SimEvent, SimRng};
-use crate::oracle::clocks::{Clocks, MISJUDGED_EXPIRY};
 use crate::world::World;
-use checker::Call;
 use operation::{Form, Home, Operation, Round};
+use serial_run::{Call, SerialRun};
 use workload::Workload;
 
 const SERIAL: &str = "CT1 every command answers as in a serial run";
@@ -238,23 +238,13 @@ pub(crate) fn check_final_state(world: &mut World) {
         sent.or(clients.last_reads.as_ref()?.last()).map(|read| read.round.key(1))
     });
     for (round, calls) in std::mem::take(&mut world.clients.family_mut::<CommandClients>().calls) {
-        judge(world, round, calls);
-    }
-}
-
-fn judge(world: &mut World, round: Round, calls: Vec<Call>) {
-    world.env.books.check("CT1");
-    let evicts = round.home == Home::Mixed && world.env.options.cachers > 0;
-    if checker::check(calls.clone(), &Clocks::default(), evicts).is_ok() {
-        return;
-    }
-    let from_us = calls.iter().map(|call| call.began_us).min().unwrap_or(0);
-    let (key, period_us) = (Key::plain(round.key(1)), from_us..=world.env.now_us);
-    let clocks = &world.truth.clocks;
-    if let Err(text) = checker::check(calls, clocks, evicts) {
-        let text = format!("in {round:?}, {}", text.replace(&round.prefix(), "k"));
-        world.truth.history.violate(SERIAL, &key, text);
-    } else {
-        world.env.books.excuse(MISJUDGED_EXPIRY, &key, clocks.wrong_during(period_us));
+        world.env.books.check("CT1");
+        let evicts = round.home == Home::Mixed && world.env.options.cachers > 0;
+        let (key, model) =
+            (Key::plain(round.key(1)), |clocks| SerialRun { calls: &calls, clocks, evicts });
+        if let Err(text) = judge(&mut world.env, &world.truth.clocks, &key, &calls, model) {
+            let text = format!("in {round:?}, {}", text.replace(&round.prefix(), "k"));
+            world.truth.history.violate(SERIAL, &key, text);
+        }
     }
 }

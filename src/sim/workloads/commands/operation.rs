@@ -4,8 +4,8 @@ use peerage_core::api::RequestId;
 use peerage_core::redis::serial::{self, KEYS};
 use peerage_core::redis::sha1_hex;
 
-use super::checker::Call;
 use super::replies::describe;
+use super::serial_run::Call;
 use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Words, words};
 use crate::machines::Env;

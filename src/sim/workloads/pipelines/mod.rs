@@ -10,7 +10,7 @@
 //! new ones. So it does where the documentation promises less than the model: where a wrong clock
 //! has inverted two timestamps or decided an expiry, and where a disk has lost a write of the key.
 
-mod model;
+mod commands;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -20,6 +20,7 @@ use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use super::model::describe;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::pace;
@@ -27,7 +28,7 @@ use crate::clients::resp::replies::{self, Reply};
 use crate::machines::{Env, Family, SimEvent, SimRng};
 use crate::oracle::GroundTruth;
 use crate::oracle::clocks::{INVERTED_TIMESTAMPS, MISJUDGED_EXPIRY};
-use model::{BRIEF_TTL_MS, Command, INCREMENT, Model, SetOption};
+use commands::{BRIEF_TTL_MS, Command, INCREMENT, Keys, SetOption};
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
 const REFUSED_BEHIND_UNKNOWN: &str = "N2 nothing overtakes a write of unknown outcome";
@@ -51,7 +52,7 @@ pub(crate) struct PipelineClient {
     /// Its index among these clients.
     index: usize,
     random: Xoshiro256PlusPlus,
-    model: Model,
+    model: Keys,
     /// How often it has moved on to new keys.
     generation: u64,
     /// When it sent the first pipeline on the current keys.
@@ -83,7 +84,7 @@ impl PipelineClient {
             first,
             index,
             random: rng.at(Family::Wire, index, 0, 1),
-            model: Model::default(),
+            model: Keys::default(),
             generation: 0,
             since_us: None,
             written: 0,
@@ -184,7 +185,7 @@ impl PipelineClient {
     fn check(&mut self, io: &mut Io<'_>, sent: &Sent) {
         let mut unknown: BTreeSet<&String> = BTreeSet::new();
         for (command, reply) in sent.commands.iter().zip(&sent.replies[sent.preamble..]) {
-            let (found, keys) = (command.describe(reply), command.keys());
+            let (found, keys) = (describe(&command.line(), reply), command.keys());
             let turn = sent.connection - self.first + 1;
             write!(self.transcript, " ({turn}) {} -> {found:.40};", command.line())
                 .expect("writing to a String cannot fail");
@@ -255,7 +256,7 @@ impl PipelineClient {
     fn move_on(&mut self) {
         self.generation += 1;
         self.since_us = None;
-        self.model = Model::default();
+        self.model = Keys::default();
         self.transcript.clear();
     }
 }

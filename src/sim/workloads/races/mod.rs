@@ -8,8 +8,7 @@
 //!
 //! A value may also expire early or late by twice the largest clock error in the life of its key.
 
-mod checker;
-mod model;
+mod command;
 mod partitioner;
 mod workload;
 
@@ -21,19 +20,22 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::final_reads::finish_reads;
+use super::model::{Call, Redis, Role, WRONG_TYPE, describe};
+use super::verdict::judge;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::Poll;
 use crate::clients::resp::replies::Reply;
 use crate::machines::{Family, SimEvent, SimRng};
-use crate::oracle::clocks::{Clocks, MISJUDGED_EXPIRY};
+use crate::oracle::clocks::Clocks;
 use crate::world::World;
-use checker::{Call, Outcome, Role};
-use model::{Command, WRONG_TYPE};
+use command::Command;
 use partitioner::Partitioner;
 use workload::{Form, Operation, RaceKey, Workload};
 
 const ONE_ORDER: &str = "K1 the writes of a key have one order";
+/// The name of every key in the model, which judges one key at a time.
+const KEY: &str = "k";
 /// Time for links to come up and for a pending slot to be decided.
 const PENDING_US: u64 = 6_000_000;
 /// The most bursts on the keys of one round.
@@ -84,8 +86,8 @@ impl Races {
             // Its last command is on the other key.
             let mut second = call.clone();
             second.commands = call.commands.split_off(call.commands.len() - 1);
-            if let Outcome::Done(replies) = &mut call.outcome {
-                second.outcome = Outcome::Done(replies.pop().into_iter().collect());
+            if let Some(replies) = &mut call.replies {
+                second.replies = Some(replies.pop().into_iter().collect());
             }
             for (key, call) in [(operation.key, call), (operation.key.other(), second)] {
                 let part = Operation { key, form: Form::Script, commands: Vec::new() };
@@ -93,8 +95,8 @@ impl Races {
             }
             return;
         }
-        let is_write = call.commands.iter().any(|command| !command.is_read());
-        let is_unknown = call.outcome == Outcome::Unknown;
+        let is_write = !call.is_read();
+        let is_unknown = call.replies.is_none();
         if is_unknown && !is_write || operation.form == Form::AbortedScript {
             return;
         }
@@ -116,10 +118,12 @@ impl Races {
             self.calls.entry(key.other()).or_default().push(second);
         } else {
             let may_be_plain = matches!(
-                (operation.form, call.commands[0]),
+                (operation.form, operation.commands.first()),
                 (
                     Form::Single,
-                    Command::Set(..) | Command::Delete | Command::Expire(..) | Command::Persist
+                    Some(
+                        Command::Set(..) | Command::Delete | Command::Expire(..) | Command::Persist
+                    )
                 )
             );
             self.pending.extend((is_unknown && !may_be_plain).then_some((
@@ -162,15 +166,15 @@ impl Races {
             return self.last_reads.extend(self.is_finished.then_some(operation));
         }
         let is_plain_read = operation.form == Form::Single && operation.commands[0].is_read();
+        let lines = operation.commands.iter().map(|command| command.line(KEY)).collect();
         let (role, commands) = match (operation.form, is_plain_read && !io.env.has_primary()) {
-            (Form::Watch(number), _) => (Role::Watch(number), Vec::new()),
-            (Form::Commit(number), _) => (Role::Commit(number), operation.commands.clone()),
-            (_, true) => (Role::PlainRead, operation.commands.clone()),
-            (_, false) => (Role::Atomic, operation.commands.clone()),
+            (Form::Watch(number), _) => (Role::Watch(number), vec![format!("WATCH {KEY}")]),
+            (Form::Commit(number), _) => (Role::Commit(number), lines),
+            (_, true) => (Role::Plain, lines),
+            (_, false) => (Role::Atomic, lines),
         };
         let (began_us, label) = (io.env.now_us, format!("n{} {:?}", via + 1, operation.form));
-        let call =
-            Call { commands, began_us, ended_us: began_us, outcome: Outcome::Unknown, role, label };
+        let call = Call { commands, began_us, role, label, ..Call::default() };
         self.racers[racer].sent = Some((operation, call));
     }
 
@@ -184,22 +188,26 @@ impl Races {
         reply: Option<&Reply>,
     ) -> bool {
         let describe = |replies: &[Reply]| {
-            let mut commands = call.commands.iter().cycle();
-            replies.iter().filter_map(|reply| Some(commands.next()?.describe(reply))).collect()
+            call.commands
+                .iter()
+                .cycle()
+                .zip(replies)
+                .map(|(it, reply)| describe(it, reply))
+                .collect()
         };
-        call.outcome = match (reply, operation.form) {
-            (Some(Reply::Error(error)), _) if error.starts_with("UNKNOWN") => Outcome::Unknown,
+        call.replies = match (reply, operation.form) {
+            (Some(Reply::Error(error)), _) if error.starts_with("UNKNOWN") => None,
             // A FLUSHDB that fails may have deleted some keys.
-            (None, _) | (Some(Reply::Error(_)), Form::Flush) => Outcome::Unknown,
+            (None, _) | (Some(Reply::Error(_)), Form::Flush) => None,
             (Some(Reply::Error(error)), _) if !error.starts_with(WRONG_TYPE) => return false,
             (Some(Reply::Null), Form::Commit(_)) => return true,
-            (Some(_), Form::Mset | Form::Flush | Form::Watch(_)) => Outcome::Done(Vec::new()),
+            (Some(_), Form::Mset | Form::Flush | Form::Watch(_)) => Some(Vec::new()),
             (Some(Reply::Array(replies)), form) if !matches!(form, Form::Single | Form::Strict) => {
-                Outcome::Done(describe(replies))
+                Some(describe(replies))
             }
-            (Some(reply), _) => Outcome::Done(describe(std::slice::from_ref(reply))),
+            (Some(reply), _) => Some(describe(std::slice::from_ref(reply))),
         };
-        let is_result = call.outcome != Outcome::Unknown;
+        let is_result = call.replies.is_some();
         if let Form::Watch(number) = operation.form
             && is_result
         {
@@ -315,20 +323,17 @@ pub(crate) fn check_final_state(world: &mut World) {
     }
     for key in keys {
         world.env.books.check("K1");
-        let (races, name) = (world.clients.family::<Races>(), Key::plain(key.name()));
-        if checker::check(races.history(key), &Clocks::default()).is_ok() {
-            continue;
+        let (calls, name) = (world.clients.family::<Races>().history(key), Key::plain(key.name()));
+        if let Err(text) = judge(&mut world.env, &world.truth.clocks, &name, &calls, model) {
+            world.truth.history.violate(ONE_ORDER, &name, text);
         }
-        let from_us = races.history(key).iter().map(|call| call.began_us).min().unwrap_or(0);
-        let period_us = from_us..=world.env.now_us;
-        let clocks = &world.truth.clocks;
-        let Err(text) = checker::check(races.history(key), clocks) else {
-            let cause = clocks.wrong_during(period_us);
-            world.env.books.excuse(MISJUDGED_EXPIRY, &name, cause);
-            continue;
-        };
-        world.truth.history.violate(ONE_ORDER, &name, text);
     }
+}
+
+/// A plain read may return any write that is still in flight and that a later read misses. It still
+/// must not return anything that was replaced before it began.
+pub(super) fn model(clocks: &Clocks) -> Redis<'_> {
+    Redis { clocks: Some(clocks), may_show_early: |_, _| true, watches_values: true }
 }
 
 fn finish_last_reads(world: &mut World) -> bool {

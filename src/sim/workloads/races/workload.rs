@@ -5,7 +5,7 @@ use peerage_core::redis::sha1_hex;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use super::model::Command;
+use super::command::Command;
 use crate::clients::resp::{Words, words};
 
 /// A TTL that outlasts every run, in milliseconds.

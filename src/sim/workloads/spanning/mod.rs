@@ -5,16 +5,14 @@
 //! - SP2: a healthy and fast cluster fails none of them, however they conflict.
 //!
 //! The clients start together in bursts, and soon move on to a new *round* of three keys, which
-//! keeps histories short. `workload` draws each `operation`, and `checker` compares the replies
-//! with `model`. Further clients write at `one` (`weak_writes`) or without a break (`heartbeats`),
+//! keeps histories short. `workload` draws each `operation`, and the replies are compared with
+//! the [`model`]. Further clients write at `one` (`weak_writes`) or without a break (`heartbeats`),
 //! take backups (`cuts`) and list keys in scripts (`listings`).
 
-mod checker;
 pub(crate) mod cuts;
 pub(crate) mod heartbeats;
 pub(crate) mod listings;
 mod missed_deletes;
-mod model;
 mod operation;
 pub(crate) mod weak_writes;
 mod workload;
@@ -27,17 +25,18 @@ use rand::RngExt as _;
 
 use super::buckets::create_bucket_with;
 use super::final_reads::finish_reads;
+use super::model::{Call, Redis, Role, WRONG_TYPE, as_result};
+use super::verdict::judge;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::pace;
 use crate::clients::resp::Poll;
 use crate::clients::resp::replies::Reply;
 use crate::machines::{Env, Family, SimEvent, SimRng};
-use crate::oracle::clocks::{Clocks, MISJUDGED_EXPIRY};
+use crate::oracle::clocks::Clocks;
 use crate::scenario::Place;
 use crate::world::World;
-use checker::Call;
-use operation::{Form, LINEARIZABLE_BUCKET, Operation, Round};
+use operation::{Form, KEYS, LINEARIZABLE_BUCKET, Operation, Round};
 use workload::Workload;
 
 const SERIALIZABLE: &str = "SP1 transactions are strictly serializable";
@@ -169,7 +168,7 @@ impl Sent {
         let operation = &self.operation;
         match (reply, operation.form) {
             (Reply::Null, Form::Commit(_)) | (Reply::Error(_), Form::AbortedScript(_)) => {}
-            (Reply::Error(error), _) if model::as_result(error).is_none() => {
+            (Reply::Error(error), _) if as_result(error).is_none() => {
                 self.may_be_applied |= error.starts_with("UNKNOWN");
                 let is_fast = step_us(io.env) <= FAST_STEP_US && io.env.options.flooders == 0;
                 let lacks_function = error.starts_with("ERR Function not found")
@@ -305,6 +304,19 @@ fn is_calm_since(io: &mut Io<'_>, at_us: u64) -> bool {
     io.truth.health.is_calm_since(at_us.saturating_sub(RECOVERY_US))
 }
 
+/// A plain read may return a plain `SET` that is still in flight and that a later read misses. A
+/// read of what a transaction wrote gets no such allowance.
+pub(super) fn model(clocks: &Clocks) -> Redis<'_> {
+    let may_show_early = |read: &Call, write: &Call| {
+        let mut words = write.commands[0].split(' ');
+        write.role == Role::Plain
+            && words.next() == Some("SET")
+            && words.next() == read.commands[0].split(' ').nth(1)
+            && words.chain([WRONG_TYPE]).any(|it| read.replies.iter().any(|told| *told == [it]))
+    };
+    Redis { clocks: Some(clocks), may_show_early, watches_values: false }
+}
+
 /// Creates the linearizable bucket, if the scenario has such clients.
 pub(crate) fn create_bucket(world: &mut World) {
     let client = world.clients.family::<SpanningClients>().connections().next();
@@ -327,19 +339,11 @@ pub(crate) fn check_final_state(world: &mut World) {
     });
     for (round, calls) in std::mem::take(&mut world.clients.family_mut::<SpanningClients>().calls) {
         world.env.books.check("SP1 SP2");
-        if checker::check(calls.clone(), &Clocks::default()).is_ok() {
-            continue;
-        }
-        let from_us = calls.iter().map(|call| call.began_us).min().unwrap_or(0);
-        let (key, period_us) = (Key::plain(round.key("a")), from_us..=world.env.now_us);
-        let clocks = &world.truth.clocks;
-        if let Err(text) = checker::check(calls, clocks) {
-            let partitions =
-                model::KEYS.map(|it| world.truth.partition(&Key::plain(round.key(it))).0);
+        let key = Key::plain(round.key("a"));
+        if let Err(text) = judge(&mut world.env, &world.truth.clocks, &key, &calls, model) {
+            let partitions = KEYS.map(|it| world.truth.partition(&Key::plain(round.key(it))).0);
             let text = format!("in {round:?} on partitions {partitions:?}, {text}");
             world.truth.history.violate(SERIALIZABLE, &key, text);
-        } else {
-            world.env.books.excuse(MISJUDGED_EXPIRY, &key, clocks.wrong_during(period_us));
         }
     }
     weak_writes::check_final_state(world);

@@ -2,13 +2,14 @@
 
 use peerage_core::hash::Key;
 
-use super::checker::{Call, Role};
-use super::model::{self, CELLS, KEYS, MOVED};
 use crate::clients::dated_id;
 use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Words, words};
 use crate::oracle::GroundTruth;
+use crate::workloads::model::{self, Call, MOVED, Role};
 
+/// The keys of a round, as the model names them. [`MOVED`] is `a` in another database.
+pub(super) const KEYS: [&str; 3] = ["a", "b", "c"];
 pub(super) const LINEARIZABLE_BUCKET: &str = "spanning";
 /// Runs the commands of its last argument, whichever keys are declared.
 const SCRIPT: &str = "local replies = {} for i, command in ipairs(cjson.decode(ARGV[1])) do \
@@ -90,7 +91,8 @@ impl Round {
     }
 
     fn words(self, line: &str) -> Words {
-        let word = |it: &str| if CELLS.contains(&it) { self.key(it) } else { it.to_owned() };
+        let is_key = |it: &str| KEYS.contains(&it) || it == MOVED;
+        let word = |it: &str| if is_key(it) { self.key(it) } else { it.to_owned() };
         line.split(' ').map(word).collect()
     }
 }
@@ -105,8 +107,8 @@ impl Operation {
 
     /// Whether it is a transaction on keys of several partitions.
     pub(super) fn spans_partitions(&self, truth: &GroundTruth) -> bool {
-        let keys = (0..KEYS.len()).filter(|&key| model::uses(&self.commands, key));
-        let mut partitions = keys.map(|it| truth.partition(&Key::plain(self.round.key(KEYS[it]))));
+        let keys = KEYS.iter().filter(|key| self.commands.iter().any(|it| model::uses(it, key)));
+        let mut partitions = keys.map(|it| truth.partition(&Key::plain(self.round.key(it))));
         let first = partitions.next();
         !matches!(self.form, Form::Plain | Form::Watch(_) | Form::AbortedScript(_))
             && partitions.any(|it| Some(it) != first)
@@ -175,10 +177,12 @@ impl Operation {
             }
         };
         let label = format!("{nodes}{:?}", self.form);
-        let call = Call { commands: self.commands.clone(), began_us, result, role, label };
+        let (ended_us, replies) = result.map_or((u64::MAX, None), |it| (it.0, Some(it.1)));
+        let commands = self.commands.clone();
+        let call = Call { commands, replies, began_us, ended_us, after: None, role, label };
         let part = |index: usize| Call {
             commands: vec![call.commands[index].clone()],
-            result: call.result.as_ref().map(|(us, replies)| (*us, vec![replies[index].clone()])),
+            replies: call.replies.as_ref().map(|replies| vec![replies[index].clone()]),
             ..call.clone()
         };
         if role == Role::Plain { (0..call.commands.len()).map(part).collect() } else { vec![call] }

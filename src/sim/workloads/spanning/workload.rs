@@ -4,8 +4,8 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
 
-use super::model::{self, KEYS, MOVED};
-use super::operation::{Form, Kind, Operation, Round};
+use super::operation::{Form, KEYS, Kind, Operation, Round};
+use crate::workloads::model::{self, MOVED};
 
 /// A TTL that outlasts every run, and the longest one that does not, in milliseconds.
 const LONG_TTL_MS: u64 = 1_000_000_000;

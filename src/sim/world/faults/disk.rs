@@ -105,7 +105,10 @@ impl Disks<'_> {
             };
             let last = bytes.end - 1;
             let Some(torn) = self.truth.ledger.torn_by(place, file, &bytes) else { continue };
-            if self.truth.ledger.is_settled(place, file, last)
+            // No node can tell such corruption from a torn write, so it would be a silent loss.
+            let is_spared = self.env.options.keeps_assumptions() && !torn.is_empty();
+            if !is_spared
+                && self.truth.ledger.is_settled(place, file, last)
                 && self.may_damage(place, file, &bytes)
             {
                 let mut changed = bytes.clone();

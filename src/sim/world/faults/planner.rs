@@ -89,7 +89,7 @@ impl<'a> Planner<'a> {
     /// Generates the faults of the workload, sorted by time.
     pub(crate) fn draw_faults(&mut self) -> Vec<Step> {
         let (options, span_us) = (self.options, self.options.duration_us);
-        let mut steps = Vec::new();
+        let mut steps = self.draw_skews();
         let families: [(&str, u64, Draw<'a>); 22] = [
             ("crash", options.crash_every_us, Self::draw_crash),
             ("power", options.power_every_us, Self::draw_power_loss),
@@ -134,6 +134,9 @@ impl<'a> Planner<'a> {
         // Drop recoveries scheduled after the end; the end of the run heals everything.
         steps.retain(|step| step.at_us <= span_us);
         steps.order_by_key(|step| step.at_us);
+        if options.keeps_assumptions() {
+            steps = steps.into_iter().filter_map(Step::within_assumptions).collect();
+        }
         steps
     }
 

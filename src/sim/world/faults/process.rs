@@ -20,8 +20,8 @@ use crate::machines::process::CORRUPT_PROMISES;
 use crate::machines::{Env, Host, Hosts, Process, SimDisk};
 use crate::oracle::GroundTruth;
 use crate::oracle::rollbacks::CopyKind;
-use crate::scenario::Place;
 use crate::scenario::faults::{DiskFault, Fault, NodeFault};
+use crate::scenario::{Action, Place, Step};
 use crate::trace::excuses::{Cause, Reason};
 use crate::world::World;
 
@@ -304,6 +304,14 @@ impl Planner<'_> {
         let factor = [10, 100, 1_000][self.rng.random_range(0..3)];
         let span_us = self.rng.random_range(500_000..8_000_000);
         vec![(0, Fault::Node(place, NodeFault::Slow { factor, span_us }))]
+    }
+
+    /// Sets every clock wrong before the first request.
+    pub(super) fn draw_skews(&self) -> Vec<Step> {
+        let (most, mut rng) = (self.options.clock_skew_ms, self.streams.stream("skew"));
+        let skew = |place| Action::Fault(Fault::Clock(place, rng.random_range(-most..=most)));
+        let skews = (0..self.options.nodes).filter(|_| most > 0).map(skew);
+        skews.map(|action| Step { at_us: 0, action }).collect()
     }
 
     pub(super) fn draw_clock(&mut self) -> Plan {

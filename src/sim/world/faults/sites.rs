@@ -59,6 +59,7 @@ impl World {
             || options.racers > 0
             || options.spanning > 0
             || options.commands > 0
+            || options.strict.clients > 0
             || options.flooders > 0;
         (1..all.len()).contains(&lost)
             && (2 * lost <= all.len() || !uses_log && truth.ordered.keys.is_empty())

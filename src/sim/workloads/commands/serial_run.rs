@@ -1,5 +1,5 @@
-//! Searches for a serial run of the calls of one round that respects real time and gives their
-//! replies. The store promises three things less than one Redis server does:
+//! The specification for the calls of one round: a serial run of the server's own evaluator, which
+//! knows the whole command table. The store promises three things less than one Redis server does:
 //!
 //! * A plain read may show a plain write that is still in flight and that a later read misses. So
 //!   the read may take its place as late as the end of that write.
@@ -8,7 +8,6 @@
 
 use peerage_core::api::databases;
 use peerage_core::hash::Key;
-use peerage_core::ordering::OrderBy;
 use peerage_core::redis::serial::{self, LONG_TTL_S, SerialStore};
 use peerage_core::wire::encode_resp2;
 
@@ -16,7 +15,7 @@ use super::replies::describe;
 use crate::clients::resp::{Words, replies};
 use crate::machines::clock::UNIX_MS_START;
 use crate::oracle::clocks::Clocks;
-use crate::oracle::order::{Span, Specification, Timing};
+use crate::oracle::order::{Model, Span, Timing};
 
 /// Commands that take effect at one instant, if at all.
 #[derive(Clone, Debug, Default)]
@@ -34,28 +33,11 @@ pub(super) struct Call {
     pub(super) label: String,
 }
 
-struct Search<'a> {
-    /// Both are in the order of their beginning.
-    completed: Vec<Call>,
-    unknown: Vec<Call>,
-    clocks: &'a Clocks,
-    evicts: bool,
-}
-
-/// Describes the calls that no serial run explains, if there are any.
-pub(super) fn check(mut calls: Vec<Call>, clocks: &Clocks, evicts: bool) -> Result<(), String> {
-    calls.order_by_key(|call| call.began_us);
-    let (completed, unknown) = calls.into_iter().partition(|call| call.ended_us < u64::MAX);
-    let search = Search { completed, unknown, clocks, evicts };
-    let span = |call: &Call| {
-        let shown = search.calls().filter(|write| call.may_show_early(write));
-        (call.began_us, shown.map(|write| write.ended_us).fold(call.ended_us, u64::max))
-    };
-    let timing = Timing {
-        completed: search.completed.iter().map(span).collect(),
-        unknown: search.unknown.iter().map(|call| vec![span(call)]).collect(),
-    };
-    timing.search(&search)
+pub(super) struct SerialRun<'a> {
+    /// The history, in which each TTL names the call that has set it.
+    pub(super) calls: &'a [Call],
+    pub(super) clocks: &'a Clocks,
+    pub(super) evicts: bool,
 }
 
 impl Call {
@@ -102,47 +84,33 @@ impl Call {
         }
         Some(store)
     }
-
-    fn line(&self) -> String {
-        let Self { began_us, ended_us, label, .. } = self;
-        let end =
-            if *ended_us == u64::MAX { String::from("unknown") } else { ended_us.to_string() };
-        let commands: Vec<String> = self.commands.iter().map(|words| words.join(" ")).collect();
-        let (commands, replies) = (commands.join(", "), self.replies.join(", "));
-        format!("[{began_us}..{end} us] {label} {} -> {replies}", commands.escape_default())
-    }
 }
 
-impl Specification for Search<'_> {
+impl Model for SerialRun<'_> {
+    type Call = Call;
     type Store = SerialStore;
 
-    fn after_completed(&self, store: &SerialStore, index: usize) -> Vec<SerialStore> {
-        self.place(store, &self.completed[index])
+    fn timing(&self, call: &Call, history: &[Call]) -> Timing {
+        let shown = history.iter().filter(|write| call.may_show_early(write));
+        let last_us = shown.map(|write| write.ended_us).fold(call.ended_us, u64::max);
+        Timing {
+            span: (call.began_us, last_us),
+            is_completed: call.ended_us < u64::MAX,
+            after: None,
+        }
     }
 
-    fn after_unknown(&self, store: &SerialStore, class: usize, _by_us: u64) -> Vec<SerialStore> {
-        self.place(store, &self.unknown[class])
+    fn is_passive(&self, call: &Call) -> bool {
+        call.is_read()
     }
 
-    fn is_passive(&self, index: usize) -> bool {
-        self.completed[index].is_read()
+    fn describe(&self, call: &Call) -> String {
+        let commands: Vec<String> = call.commands.iter().map(|words| words.join(" ")).collect();
+        let (commands, replies) = (commands.join(", "), call.replies.join(", "));
+        format!("{}: {} -> {replies}", call.label, commands.escape_default())
     }
 
-    fn describe(&self, index: usize) -> String {
-        let stuck = &self.completed[index];
-        let earlier = self.calls().filter(|call| call.began_us <= stuck.ended_us);
-        let earlier: Vec<String> = earlier.map(Call::line).collect();
-        format!("{}, among: {}", stuck.line(), earlier.join("; "))
-    }
-}
-
-impl Search<'_> {
-    fn calls(&self) -> impl Iterator<Item = &Call> {
-        self.completed.iter().chain(&self.unknown)
-    }
-
-    /// The stores after a call that fit its replies.
-    fn place(&self, store: &SerialStore, call: &Call) -> Vec<SerialStore> {
+    fn step(&self, store: &SerialStore, call: &Call, _by_us: u64) -> Vec<SerialStore> {
         // What the call may find, each with the keys that only its node takes to have expired.
         let mut views: Vec<(SerialStore, Vec<&Key>)> = vec![(store.clone(), Vec::new())];
         for (key, value) in store.values.iter().filter(|(key, _)| call.may_use(&key.bytes)) {
@@ -168,12 +136,15 @@ impl Search<'_> {
         };
         views.into_iter().filter_map(run).collect()
     }
+}
 
+impl SerialRun<'_> {
     /// When a value of the serial run expires in the cluster, if it does during the simulation.
     fn expiry(&self, expiry_ms: u64) -> Option<Span> {
         let ttl_ms = expiry_ms.checked_sub(UNIX_MS_START).filter(|ms| ms / 1_000 < LONG_TTL_S)?;
         let (word, ttl_us) = (ttl_ms.to_string(), ttl_ms * 1_000);
-        let call = self.calls().find(|call| call.has_ttl(&word))?;
+        let calls = self.calls.iter().filter(|call| call.has_ttl(&word));
+        let call = calls.min_by_key(|call| (call.ended_us == u64::MAX, call.began_us))?;
         Some(self.clocks.expiry((call.began_us, call.ended_us), ttl_us))
     }
 }
@@ -182,6 +153,7 @@ impl Search<'_> {
 mod tests {
     use super::*;
     use crate::clients::resp::words;
+    use crate::oracle::order::check;
 
     /// Whether these commands, sent 100 ms apart, may get these replies.
     fn holds(history: &[(&str, &str)], evicts: bool) -> bool {
@@ -192,7 +164,8 @@ mod tests {
             ended_us: step * 100_000 + 1,
             ..Call::default()
         };
-        check((0..).zip(history).map(call).collect(), &Clocks::default(), evicts).is_ok()
+        let calls: Vec<Call> = (0..).zip(history).map(call).collect();
+        check(&SerialRun { calls: &calls, clocks: &Clocks::RIGHT, evicts }, &calls).is_ok()
     }
 
     #[test]

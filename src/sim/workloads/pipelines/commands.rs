@@ -1,11 +1,11 @@
-//! The sequential model of a Redis server: a map, changed by one command after the other.
+//! The commands that pipeline clients draw, and what their keys must hold.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::clients::resp::replies::Reply;
+use crate::workloads::model::Keyspace;
 
 /// A TTL that outlasts every run, in seconds.
 const LONG_TTL_S: u64 = 1_000_000;
@@ -13,8 +13,6 @@ const LONG_TTL_S: u64 = 1_000_000;
 pub(super) const BRIEF_TTL_MS: u64 = 40;
 /// Calls a script that increments the key which follows.
 pub(super) const INCREMENT: &str = r#"EVAL "return redis.call('incr', KEYS[1])" 1"#;
-/// What stands for any positive reply to `TTL`.
-const SOME_TTL: &str = "some time";
 
 /// A command with its keys and values.
 #[derive(Clone, Debug)]
@@ -44,33 +42,15 @@ pub(super) enum SetOption {
     KeepTtl,
 }
 
-/// The value of each key, and whether it has a TTL.
+/// The keys of one client.
 #[derive(Debug, Default)]
-pub(super) struct Model {
-    values: BTreeMap<String, (String, bool)>,
+pub(super) struct Keys {
+    keyspace: Keyspace,
     /// Keys that may still hold a value with a brief TTL, for a node whose clock is wrong.
     expired: BTreeSet<String>,
 }
 
 impl Command {
-    /// A reply to this command, as the model would write it.
-    pub(super) fn describe(&self, reply: &Reply) -> String {
-        match reply {
-            Reply::Null => nil(),
-            Reply::Text(ttl) if matches!(self, Self::Ttl(_)) && !ttl.starts_with('-') => {
-                String::from(SOME_TTL)
-            }
-            Reply::Text(text) | Reply::Error(text) => text.clone(),
-            Reply::Array(items) => {
-                let mut items: Vec<String> = items.iter().map(|item| self.describe(item)).collect();
-                if matches!(self, Self::Keys(..)) {
-                    items.sort();
-                }
-                list(items)
-            }
-        }
-    }
-
     /// A random command on `keys`, which begin with `prefix`. `written` numbers the values.
     pub(super) fn draw(
         random: &mut Xoshiro256PlusPlus,
@@ -155,81 +135,25 @@ impl Command {
     }
 }
 
-impl Model {
-    /// Runs a command and returns its reply, in the notation of `replies`.
+impl Keys {
+    /// Runs a command and returns its reply, in the notation of the model.
     pub(super) fn run(&mut self, command: &Command) -> String {
-        let ok = String::from("OK");
-        match command {
-            Command::Get(key) => self.value(key),
-            Command::Mget(keys) => list(keys.iter().map(|key| self.value(key))),
-            Command::Exists(keys) => {
-                keys.iter().filter(|key| self.values.contains_key(*key)).count().to_string()
-            }
-            Command::Ttl(key) => String::from(match self.values.get(key) {
-                None => "-2",
-                Some((_, false)) => "-1",
-                Some((_, true)) => SOME_TTL,
-            }),
-            Command::Keys(prefix, _) => {
-                list(self.values.keys().filter(|key| key.starts_with(prefix)).cloned())
-            }
-            Command::Set(key, value, option) => {
-                let had_ttl = self.has_ttl(key);
-                let has_ttl = *option == SetOption::Ex || *option == SetOption::KeepTtl && had_ttl;
-                self.values.insert(key.clone(), (value.clone(), has_ttl));
-                self.expired.retain(|other| other != key || *option == SetOption::KeepTtl);
-                ok
-            }
-            Command::SetBriefly(key, _) => {
-                self.values.remove(key);
-                self.expired.insert(key.clone());
-                ok
-            }
-            Command::Mset(items) => {
-                self.expired.retain(|other| items.iter().all(|(key, _)| key != other));
-                let items = items.iter().map(|(key, value)| (key.clone(), (value.clone(), false)));
-                self.values.extend(items);
-                ok
-            }
-            Command::Del(keys) => {
-                keys.iter().filter_map(|key| self.values.remove(key)).count().to_string()
-            }
-            Command::Count(key, _) => {
-                let (count, _) = self.values.entry(key.clone()).or_default();
-                *count = (count.parse().unwrap_or(0_u64) + 1).to_string();
-                count.clone()
-            }
-            Command::Expire(key) => u8::from(self.set_ttl(key, true).is_some()).to_string(),
-            Command::Persist(key) => u8::from(self.set_ttl(key, false) == Some(true)).to_string(),
+        let mut run = |line: &str| self.keyspace.run(line, &|_| (0, u64::MAX));
+        let reply = run(&command.line().replace(INCREMENT, "INCR"));
+        if let Command::SetBriefly(key, _) = command {
+            run(&format!("DEL {key}"));
+            self.expired.insert(key.clone());
+        } else if let Command::Set(_, _, SetOption::None | SetOption::Ex) | Command::Mset(_) =
+            command
+        {
+            self.expired.retain(|key| !command.keys().contains(&key));
         }
+        reply
     }
 
     /// Whether clocks that are off by this much may make a node misjudge if a key has expired.
     pub(super) fn may_be_misjudged(&self, key: &str, clock_error_us: u64) -> bool {
         clock_error_us > 0 && self.expired.contains(key)
-            || clock_error_us > LONG_TTL_S * 1_000_000 / 4 && self.has_ttl(key)
+            || clock_error_us > LONG_TTL_S * 1_000_000 / 4 && self.keyspace.has_ttl(key)
     }
-
-    fn value(&self, key: &str) -> String {
-        self.values.get(key).map_or_else(nil, |(value, _)| value.clone())
-    }
-
-    fn has_ttl(&self, key: &str) -> bool {
-        self.values.get(key).is_some_and(|(_, has_ttl)| *has_ttl)
-    }
-
-    /// Returns whether the key had a TTL; `None` = it does not exist.
-    fn set_ttl(&mut self, key: &str, has_ttl: bool) -> Option<bool> {
-        self.values.get_mut(key).map(|(_, had_ttl)| std::mem::replace(had_ttl, has_ttl))
-    }
-}
-
-/// How a null reply is written.
-fn nil() -> String {
-    String::from("nil")
-}
-
-/// How an array is written.
-fn list(items: impl IntoIterator<Item = String>) -> String {
-    format!("[{}]", items.into_iter().collect::<Vec<_>>().join(" "))
 }
