@@ -10,6 +10,9 @@ one shard each. The nodes are durable and have 1,024 partitions, and counts are 
 single connection sends pipelines of fixed requests, and waits for their replies. Single requests
 (--pipeline 1) have budgets of their own.
 
+At `strict` most pipelined writes become transactions, which would hide the cost of each command. So
+a pipeline of writes is sent at `quorum`. Reads and single requests have the default level.
+
 Valgrind's Callgrind counts the instructions in user space, without the control thread and the
 shard's periodic work, which grow with the time taken. Two costs that exist only under Valgrind are
 left out too: the SHA-256 of a key, which it forces into software, and reading the clock, which it
@@ -63,6 +66,7 @@ COMMANDS = {
 CREATORS = {"HGETALL": "HSET", "ZRANGE": "ZADD"} | dict.fromkeys(
     ["GET", "MGET", "EXPIRE", "DEL"], "SET"
 )
+READS = ("GET", "MGET", "HGETALL", "ZRANGE")
 ON_ONE_KEY = ("LPUSH", "ZADD", "ZRANGE")
 ALLOCATORS = ("mi_malloc", "mi_zalloc", "mi_realloc")
 COST_LINE = re.compile(r"[0-9+*-]")
@@ -114,6 +118,10 @@ class Load(NamedTuple):
     keys: int
     pipeline: int
 
+    def connect(self, node: Node) -> Connection:
+        is_bulk_write = self.pipeline > 1 and self.command not in READS
+        return node.connect(level="quorum" if is_bulk_write else None)
+
     def pipelines(self) -> Iterator[list[list[str]]]:
         for first in range(0, self.keys, self.pipeline):
             numbers = range(first, min(first + self.pipeline, self.keys))
@@ -137,7 +145,7 @@ def warm_up(node: Node, load: Load) -> None:
     """Sends each pipeline until it succeeds."""
 
     def succeeds(pipeline: list[list[str]]) -> bool:
-        with suppress(ErrorReply), node.connect() as connection:
+        with suppress(ErrorReply), load.connect(node) as connection:
             connection.pipeline(pipeline)
             return True
         return False
@@ -214,7 +222,7 @@ def read_profile(path: Path) -> Counts:
 
 def count_instructions(nodes: list[Node], directory: Path, kept: str | None, load: Load) -> Row:
     """If `kept` is given, the profiles are copied to paths that begin with it."""
-    with nodes[0].connect() as connection:
+    with load.connect(nodes[0]) as connection:
         load.prepare(connection)
         # A dump resets every count, while --zero leaves some system calls.
         dump(nodes, directory)
@@ -228,7 +236,7 @@ def count_instructions(nodes: list[Node], directory: Path, kept: str | None, loa
 
 
 def count_growth(node: Node, load: Load, totals: Callable[[], Row]) -> Row:
-    with node.connect() as connection:
+    with load.connect(node) as connection:
         load.prepare(connection)
         before = totals()
         load.send(connection)

@@ -66,8 +66,8 @@ impl Client {
         Request::new(self, Call::get(key.as_ref()), Answer::value)
     }
 
-    /// Reads many keys and returns their values in order. In masterless mode each is read
-    /// independently, so the result is not a snapshot.
+    /// Reads many keys and returns their values in order. At the default level, they are read
+    /// at one instant.
     pub fn mget<K: AsRef<[u8]>>(&mut self, keys: &[K]) -> Request<'_, Vec<Option<Vec<u8>>>> {
         Request::new(self, Call::mget(keys), Answer::optional_values)
     }

@@ -32,6 +32,8 @@ pub const NAMES: &[&str] = &[
     "a read in a session was satisfied by a later answer",
     "a read in a session waited until a replica had caught up",
     "a read was refused because every replica was behind its session",
+    "a first collect took the local copy",
+    "a double collect fell back to a transaction",
     "a read waited for an intent",
     "the acknowledgement of a write waited for an intent",
     // The change feed.
@@ -185,6 +187,7 @@ pub const NAMES: &[&str] = &[
     // Pipelines.
     "a pipelined command waited for an earlier one",
     "pipelined commands shared a commit",
+    "pipelined SETs were one plain write",
     "the commands of a refused run were sent again",
     "a pipelined command was refused behind a write of unknown outcome",
     // The log of a partition.

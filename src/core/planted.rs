@@ -295,6 +295,10 @@ bugs! {
     UnknownRunRepeated = "unknown-run-repeated",
     /// Reads that share a message are answered whatever the other replica says. K1.
     SharedReadNotConfirmed = "shared-read-not-confirmed",
+    /// A read of several keys at `strict` shows its first collect, without comparing it.
+    CollectedOnce = "collected-once",
+    /// At `strict`, a pipelined command waits only for the earlier commands on its keys.
+    OrderedOnlyByKey = "ordered-only-by-key",
     /// A scan skips a partition in which just one replica of its quorum has no keys. Q1.
     ScanTrustsEmptyReplica = "scan-trusts-empty-replica",
     /// A flush deletes a string that was set after it began.

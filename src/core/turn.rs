@@ -565,6 +565,10 @@ impl Direct for Worker {
         self.shard.get_direct(now, &mut self.store, key)
     }
 
+    fn newest_put(&self, key: &Key) -> Option<Seq> {
+        self.shard.newest_direct_put(key)
+    }
+
     fn set(&mut self, now: Now, key: &Key, value: Bytes) -> Result<(), Declined> {
         self.shard.set_direct(now, &mut self.store, &mut self.output, key, value)
     }

@@ -7,6 +7,10 @@ use super::spanning::{beside, last};
 use super::{cluster, cluster_with, command, pipeline, replies, text};
 use crate::harness::{Node, Resp, Value, skip_if_small, wait_for};
 
+fn ordinary() -> Vec<Node> {
+    cluster(3, 2)
+}
+
 pub(crate) fn standalone() -> Vec<Node> {
     cluster_with(3, 2, &["--redis-mode", "standalone"])
 }
@@ -30,11 +34,11 @@ fn assert_ascending(client: &mut Resp, reads: &[&str]) {
 }
 
 #[test]
-fn a_linearizable_database_acts_as_one_server() {
+fn a_database_acts_as_one_server() {
     if skip_if_small() {
         return;
     }
-    for start in [standalone, linearizable] {
+    for start in [ordinary, standalone, linearizable] {
         let nodes = start();
         beside(&nodes, "HSET data old # | HSET data new # | SET flag # | INCR done", |client| {
             assert_ascending(client, &["GET done", "GET flag", "HGET data new"]);
@@ -48,7 +52,7 @@ fn a_linearizable_database_acts_as_one_server() {
 
 #[test]
 fn newline_json_keeps_its_order_and_each_set_gets_its_own_context() {
-    for start in [standalone, linearizable] {
+    for start in [ordinary, standalone, linearizable] {
         let nodes = start();
         let (mut writer, mut reader) = (nodes[0].json(), nodes[2].resp());
         let keys = [&["data"; 20][..], &["a", "b", "c", "flag"]].concat();

@@ -366,7 +366,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
     def mget(self, keys: Iterable[Data]) -> List[Optional[T]]:
         """The values of ``keys``, in their order; None for those that are absent.
 
-        Each key is read by itself: this is no snapshot of all of them.
+        At the default level, up to 1,000 keys are read at one instant.
         """
         encoded = [to_bytes(key) for key in keys]
         values: List[Optional[T]] = []

@@ -142,7 +142,7 @@ Examples:
   peerage mget user:1 user:2
   peerage mget user:1 user:2 -o csv
 
-In masterless mode each key is read separately, so the result is not a snapshot.
+At the default level, the keys are read at one instant.
 A missing key has no value (null in JSON) and is not an error.")]
 pub(crate) struct Mget {
     /// Keys to read

@@ -38,6 +38,10 @@ pub enum InternalReply {
     /// A reply without contents: a barrier has passed, a blocked client may try again, a
     /// partition has applied its part of a transaction, or an EXPLAIN need not read its key.
     Ack,
+    /// The replies to the first requests of a run. The others were not applied. This reply never
+    /// leaves its node.
+    #[serde(skip)]
+    Run(Vec<Reply>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ pub(crate) mod audience;
 mod bucket;
 mod cause;
 pub(crate) mod changes;
+pub(crate) mod collect;
 pub mod collection;
 mod conditional;
 mod consistency;
@@ -57,6 +58,7 @@ pub use bucket::{
 };
 pub use cause::{Cause, Fate, Version};
 pub use changes::Changes;
+pub use collect::{Collect, Observation};
 pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
 pub use consistency::Consistency;
 pub use convergent::ConvergentWrite;
@@ -237,6 +239,8 @@ pub struct Read {
     /// The rule that merges the siblings into one value; `None` if there is no rule or only one
     /// sibling.
     pub merge: Option<Merge>,
+    #[serde(skip)]
+    pub observation: Observation,
 }
 
 impl Read {
@@ -248,6 +252,7 @@ impl Read {
             vector_clock: VersionVector::new(),
             unsettled: PartitionClock::new(),
             merge,
+            observation: Observation::default(),
         }
     }
 }

@@ -18,7 +18,7 @@ use super::access::scope::AccessScope;
 use super::collection::Kind;
 use super::coverage::Coverage;
 use super::value::ELEMENT_BYTES;
-use super::{Command, CutQuestion, Op, PlacedBucket, Read, Upload};
+use super::{Command, CutQuestion, Op, PlacedBucket, Read, Request, Upload};
 use crate::causality::{Dot, NodeId};
 use crate::hash::{BucketId, Key};
 use crate::time::Hlc;
@@ -58,6 +58,9 @@ pub struct Transaction {
     pub(crate) is_traced: bool,
     /// Set, in place of statements, for a write of a bucket's conversion.
     pub(crate) relocation: Option<Box<Relocation>>,
+    /// Pipelined requests that run in place of statements (`shard/features/spanning/run.rs`).
+    #[serde(skip)]
+    pub(crate) requests: Box<[Request]>,
 }
 
 /// A write of a bucket's conversion. Repeating it does no harm.
@@ -262,7 +265,8 @@ impl Transaction {
     /// Bytes of its commands and scripts.
     pub(crate) fn bytes(&self) -> usize {
         let bytes = |it: &Statement| it.frame.len() + it.script.as_ref().map_or(0, Bytes::len);
-        self.statements.iter().map(bytes).sum::<usize>() + self.relocated_bytes()
+        let requests = self.requests.iter().map(|request| request.op.bytes());
+        self.statements.iter().map(bytes).chain(requests).sum::<usize>() + self.relocated_bytes()
     }
 
     /// Bytes of the values of its relocation.

@@ -132,6 +132,7 @@ impl Builder {
             receivers: None,
             relocation: None,
             listing: None,
+            requests: Box::default(),
         }
     }
 }

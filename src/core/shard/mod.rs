@@ -65,5 +65,5 @@ pub use replication::anti_entropy::{Divergence, SyncConfig};
 pub use replication::hints::{HintBytes, HintsHeld, hinted};
 pub(crate) use replication::{SiteLag, SiteLags};
 pub(crate) use view::plan::{
-    Isolation, is_spanning_script, may_share_log, plan_isolation, resolve_read,
+    Isolation, Order, is_spanning_script, may_share_log, plan_isolation, plan_order, resolve_read,
 };

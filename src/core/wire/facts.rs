@@ -44,6 +44,12 @@ pub struct Facts<'a> {
 }
 
 impl Facts<'_> {
+    /// Whether keyspace notifications are on.
+    #[inline]
+    pub(super) fn has_keyspace_events(&self) -> bool {
+        super::resp::keyspace_events(self).is_on()
+    }
+
     pub(super) fn is_standalone(&self) -> bool {
         self.view.layout.as_ref().is_some_and(|layout| layout.is_standalone())
     }

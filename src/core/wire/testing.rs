@@ -255,11 +255,10 @@ impl Node {
             unsettled.add(entry.dot);
         }
         Read {
-            siblings,
             context: Bytes::from_static(b"\x01\xfe"),
             vector_clock,
             unsettled,
-            merge: None,
+            ..Read::of(siblings, None)
         }
     }
 

@@ -200,7 +200,7 @@ fn an_answer_that_would_be_too_long_is_refused_and_its_values_let_go() {
         let (siblings, unsettled) = (vec![entry], PartitionClock::new());
         call.on_reply(
             slot,
-            Reply::Read(Read { siblings, context, vector_clock, unsettled, merge: None }),
+            Reply::Read(Read { context, vector_clock, unsettled, ..Read::of(siblings, None) }),
         );
     }
     assert!(call.is_ready());

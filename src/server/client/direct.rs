@@ -41,8 +41,8 @@ impl Client {
         Started { has_read: served.reads > 0, writes, parts: served.parts }
     }
 
-    /// Takes back a part of its pipeline. Returns whether the connection can now go on.
-    pub(crate) fn on_part(&mut self, part: Part) -> bool {
+    /// Takes back a part of its pipeline. After the last it returns those to send again.
+    pub(crate) fn on_part(&mut self, part: Part) -> Option<Vec<Part>> {
         self.codec.on_part(part)
     }
 

@@ -518,6 +518,7 @@ impl Client {
         self.codec.use_view(facts.view);
         let now = facts.now.mono;
         self.pipeline.set_now(now);
+        self.pipeline.use_facts(facts);
         self.join(facts);
         let mut has_input = true;
         loop {

@@ -105,7 +105,7 @@ fn value(bytes: usize) -> Reply {
     let siblings = vec![Entry::register(dot, Hlc(1), payload)];
     let context = bytes::Bytes::new();
     let (vector_clock, unsettled) = (VersionVector::new(), PartitionClock::new());
-    Reply::Read(Read { siblings, context, vector_clock, unsettled, merge: None })
+    Reply::Read(Read { context, vector_clock, unsettled, ..Read::of(siblings, None) })
 }
 
 fn key_of(op: &Op) -> &[u8] {

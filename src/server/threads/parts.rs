@@ -121,8 +121,10 @@ impl Shell {
         let Envelope { part, slot, connection, .. } = envelope;
         self.parts.keys_away.update(|keys| keys - part.key_count());
         let socket = self.socket(slot).filter(|it| it.connection == connection);
-        if socket.is_some_and(|it| it.client.borrow_mut().on_part(part)) {
-            complete.push(slot);
+        match socket.and_then(|it| it.client.borrow_mut().on_part(part)) {
+            Some(again) if again.is_empty() => complete.push(slot),
+            Some(again) => self.send_parts(slot, connection, again),
+            None => {}
         }
     }
 

@@ -3,7 +3,7 @@
 pub(super) mod id;
 
 use super::deadline::default_timeout_ms;
-use super::{Attempt, Consistency, Op, RequestId};
+use super::{Attempt, Collect, Consistency, Op, RequestId};
 use crate::causality::SessionPart;
 
 /// One client operation with its options.
@@ -33,6 +33,7 @@ pub struct Request {
     /// current value).
     pub previous: bool,
     pub variation: Option<Variation>,
+    pub collect: Collect,
     /// Whether the reply includes the context token and vector clock. Building them costs as much
     /// as the read, and plain commands need neither. Not sent to other nodes, which always build
     /// them.
@@ -85,6 +86,7 @@ impl Request {
             attempt: Attempt::First,
             previous: false,
             variation: None,
+            collect: Collect::No,
             context: true,
             session: None,
         }

@@ -7,9 +7,11 @@ use super::keys::change_expiry;
 use super::strings::{add_float_to, add_to, append_to, holds};
 use super::{Keyspace, decimal};
 use crate::api::collection::Kind;
-use crate::api::{Command, Expiry, Fault, Item};
+use crate::api::{Command, Expiry, Fault, Item, Read};
+use crate::causality::{Dot, Entry};
 use crate::hash::Key;
 use crate::redis::Refusal;
+use crate::time::Hlc;
 
 /// Runs a write. Returns the value that its reply shows: the new value of a counter, the new length
 /// after an append, or with `previous` the old value.
@@ -21,6 +23,20 @@ pub(crate) fn run(
     let shown = write(keyspace, command, previous).map_err(Refusal::into_fault);
     keyspace.end_command(redis_name(command), None);
     shown
+}
+
+/// Reads a string, without the version that it has or will get.
+pub(crate) fn read(keyspace: &mut Keyspace<'_>, key: &Key) -> Result<Read, Fault> {
+    let entry = keyspace.string(key)?.map(|payload| Entry {
+        dot: Dot::default(),
+        hlc: Hlc(0),
+        expiry_ms: keyspace.expiry_ms(key),
+        rid: 0,
+        tag: Kind::String.tag(),
+        path: Bytes::new(),
+        payload,
+    });
+    Ok(Read::of(Vec::from_iter(entry), None))
 }
 
 /// The Redis command after which the keyspace events of a write are named.

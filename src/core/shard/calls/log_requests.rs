@@ -255,7 +255,7 @@ fn place_all(cx: &mut Context<'_>, origin: Origin, op: &Op) -> Result<PartitionI
 /// The command that does what an operation does. The log leaves no siblings, so a write replaces
 /// every version whatever its context says.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the caller has matched the operation")]
-fn command(op: Op, partition: PartitionId) -> Result<Command, Fault> {
+pub(crate) fn command(op: Op, partition: PartitionId) -> Result<Command, Fault> {
     if let Op::Put { context: WriteContext::Token(token), .. }
     | Op::Delete { context: WriteContext::Token(token), .. } = &op
     {

@@ -13,7 +13,7 @@ use crate::causality::{Entry, Object};
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
-use crate::shard::protocol::{Late, Origin, Output, Ticket};
+use crate::shard::protocol::{Late, Origin, Output, Seq, Ticket};
 use crate::shard::replica::{Duty, Keys, Lookup, Table, Write, WriteEffect};
 use crate::time::Now;
 
@@ -34,6 +34,9 @@ pub trait Direct {
 
     /// The string that a key holds, if it has no siblings and is durable and in memory.
     fn get(&mut self, now: Now, key: &Key) -> Result<Option<Entry>, Declined>;
+
+    /// The newest put in the partition of a key, unless the key must take the ordinary path.
+    fn newest_put(&self, key: &Key) -> Option<Seq>;
 
     /// Stores a string without an expiry.
     fn set(&mut self, now: Now, key: &Key, value: Bytes) -> Result<(), Declined>;
@@ -100,6 +103,10 @@ impl Shard {
             return Err(Declined);
         }
         Ok(entry.filter(|entry| !entry.is_expired(now.unix_ms)))
+    }
+
+    pub(crate) fn newest_direct_put(&self, key: &Key) -> Option<Seq> {
+        Some(self.shared.partitions.owned(self.direct_partition(key).ok()?)?.newest())
     }
 
     pub(crate) fn set_direct(

@@ -88,6 +88,15 @@ pub(crate) fn absence(object: &Object) -> Dot {
     Dot { actor: Actor(digest), seq: 0 }
 }
 
+/// A digest of the versions of a key, or else of its context.
+#[inline]
+pub(crate) fn version_digest(object: &Object) -> u64 {
+    if object.entries.is_empty() {
+        return absence(object).actor.0;
+    }
+    object.dots().fold(1, |digest, dot| fold(fold(digest, dot.actor.0), dot.seq))
+}
+
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }

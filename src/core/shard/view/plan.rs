@@ -46,7 +46,7 @@ use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::{NodeId, Object};
 use crate::hash::Key;
 use crate::planted::{Bug, planted};
-pub(crate) use calls::{Isolation, may_share_log, plan_isolation, resolve_read};
+pub(crate) use calls::{Isolation, Order, may_share_log, plan_isolation, plan_order, resolve_read};
 pub(crate) use transactions::{
     AttemptPath, TransactionPath, is_spanning_script, may_wait_across_partitions, plan_attempt,
     plan_transaction,

@@ -1,11 +1,12 @@
-//! Turns the requests of a command on several keys into one, where they must see one instant.
+//! Makes the requests of a command on several keys see one instant, where they must.
 //! `shard/view/plan/calls.rs` decides where that is.
 
+use super::collect::Purpose;
 use super::{Call, FollowUp, Many, One, Work};
 use crate::api::{Command, Consistency, Op, Request};
 use crate::cluster::Layout;
 use crate::limits::WRITE_TIMEOUT_MS;
-use crate::shard::{Isolation, plan_isolation, resolve_read};
+use crate::shard::{Isolation, Order, plan_isolation, plan_order, resolve_read};
 
 impl Call {
     /// Makes its requests one atomic request, where the layout allows that and asks for it.
@@ -19,6 +20,7 @@ impl Call {
             Isolation::None => {}
             Isolation::Transaction => self.send_transaction(),
             Isolation::StrictRead => many.make_strict(layout),
+            Isolation::DoubleCollect => self.collect_twice(Purpose::Command),
             Isolation::OneRequest => {
                 self.read_at_one_instant();
                 self.delete_as_batch();
@@ -26,12 +28,11 @@ impl Call {
         }
     }
 
-    /// Whether it takes effect after all earlier such calls of its connection, on any keys.
-    pub(in crate::wire) fn is_ordered(&self, layout: &Layout) -> bool {
-        let bucket = self.requests().first().and_then(|request| request.op.bucket());
-        bucket.is_some_and(|it| layout.is_linearizable(it))
-            && !self.waives_order
-            && !self.is_exclusive()
+    /// How it is ordered with the other calls of its connection.
+    #[inline]
+    pub(in crate::wire) fn order(&self, layout: &Layout) -> Order {
+        let first = self.requests().first().filter(|_| !self.waives_order && !self.is_exclusive());
+        first.map_or(Order::ByKey, |first| plan_order(first, self.shared_keys(), layout))
     }
 
     /// Makes its reads of several keys one request.
@@ -42,7 +43,7 @@ impl Call {
         if let Some(keys) = requests.iter().map(key).collect() {
             let op = Op::Conditional(Box::new(Command::GetMany { keys }));
             many.requests = vec![Request { op, ..first.clone() }].into_iter();
-            many.is_snapshot = true;
+            (many.is_snapshot, many.collects) = (true, None);
         }
     }
 

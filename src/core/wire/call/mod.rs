@@ -4,6 +4,7 @@
 //! came with its request. An MGET makes one request per key; KEYS requests the next page when the
 //! previous one has arrived.
 
+pub(super) mod collect;
 mod explain;
 pub(super) mod flush;
 mod isolation;
@@ -36,6 +37,7 @@ use crate::planted::{Bug, planted};
 use crate::redis::eval::{self, Stop};
 use crate::redis::{Evaluated, Value, aborted};
 use crate::time::{Mono, Now};
+use collect::Collects;
 use explain::FollowUp;
 pub(super) use explain::{Contents, explanation};
 use flush::Flush;
@@ -59,9 +61,9 @@ pub struct Call {
     /// means all keys, so its pages are filtered here.
     has_empty_pattern: bool,
     explain: FollowUp,
-    /// Whether its client lets it overtake commands on other keys in a linearizable bucket.
+    /// Whether its client lets it overtake commands on other keys.
     pub(super) waives_order: bool,
-    /// The Redis command behind a request that is no transaction, in a linearizable bucket.
+    /// The Redis command behind a request that is no transaction, if it may be part of a run.
     original: Option<Box<sharing::Original>>,
     /// The scope by which its lists of keys are filtered.
     scope: Option<Arc<AccessScope>>,
@@ -149,6 +151,8 @@ struct Many {
     bytes: usize,
     /// Whether one request stands for all the reads.
     is_snapshot: bool,
+    /// Set while its reads may have to be repeated.
+    collects: Option<Box<Collects>>,
     /// The transaction that is to run on its reads.
     transaction: Option<Transaction>,
     /// The length of the value that a STRLEN has read and dropped.
@@ -500,7 +504,8 @@ impl Call {
                 0
             }
             Work::Many(many) if many.is_snapshot => many.on_snapshot(*given),
-            Work::Many(many) => many.on_reply(slot, *given),
+            Work::Many(many) if many.collects.is_some() => many.on_collected(slot, *given),
+            Work::Many(many) => many.on_reply(usize::try_from(slot).unwrap_or(usize::MAX), *given),
             Work::Walk(walk) => walk.on_reply(*given),
             Work::Flush(flush) => {
                 flush.on_reply(*given);
@@ -751,16 +756,16 @@ impl Many {
             missing,
             bytes: 0,
             is_snapshot,
+            collects: None,
             transaction,
             length: None,
             partitions: 1,
         }
     }
 
-    fn on_reply(&mut self, slot: u32, mut reply: Reply) -> usize {
+    fn on_reply(&mut self, position: usize, mut reply: Reply) -> usize {
         let freed_bytes = self.reduce_to_length(&mut reply);
-        let place = usize::try_from(slot).ok().and_then(|slot| self.replies.get_mut(slot));
-        let place = place.expect("a slot is one that was handed out");
+        let place = self.replies.get_mut(position).expect("a slot is one that was handed out");
         assert!(place.is_none(), "a request has one reply");
         let bytes = reply_bytes(&reply);
         self.bytes = self.bytes.saturating_add(bytes);
@@ -778,9 +783,7 @@ impl Many {
             return 0;
         };
         let mut reads = page.items.into_iter().map(|(_, read)| read);
-        self.replies.fill_with(|| {
-            Some(reads.next().flatten().map_or(Reply::Fault(Fault::TimedOut), Reply::Read))
-        });
+        self.replies.fill_with(|| Some(reply_of_item(reads.next().flatten())));
         0
     }
 
@@ -790,6 +793,11 @@ impl Many {
             .map(|reply| reply.expect("a ready call has all of its replies"))
             .collect()
     }
+}
+
+/// The reply for one key of a read of several.
+fn reply_of_item(read: Option<Read>) -> Reply {
+    read.map_or(Reply::Fault(Fault::TimedOut), Reply::Read)
 }
 
 impl Walk {

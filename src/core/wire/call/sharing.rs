@@ -3,19 +3,20 @@
 use super::{Answer, Call, One, Work};
 use crate::api::transaction::{Impact, Statement};
 use crate::api::{
-    Command, Consistency, Expiry, OnlyIf, Op, PlacedBucket, Reply, Request, Transaction,
-    WriteContext, Written,
+    Command, Condition, Consistency, Expiry, OnlyIf, Op, PlacedBucket, Reply, Request, Transaction,
+    WriteContext,
 };
-use crate::causality::{Dot, encode_context};
+use crate::causality::SessionPart;
 use crate::cluster::{Layout, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RUN_COMMANDS_MAX;
 use crate::redis::Arguments;
-use crate::shard::is_spanning_script;
-use crate::shard::may_share_log;
+use crate::redis::transaction::Builder;
+use crate::shard::{Order, is_spanning_script, may_share_log};
 use crate::wire::check;
 
-/// In a single-partition bucket a connection has one run in flight, so that may be longer.
+/// The longest run that needs no transaction across partitions, if a connection has only one run in
+/// flight.
 const ORDERED_RUN_COMMANDS_MAX: usize = 4 * RUN_COMMANDS_MAX;
 /// A TTL that the evaluator is sure to accept, in milliseconds.
 const SHARED_TTL_MS_MAX: u64 = 1 << 40;
@@ -25,6 +26,10 @@ const SHARED_TTL_MS_MAX: u64 = 1 << 40;
 pub(in crate::wire) struct Share {
     pub(in crate::wire) target: Target,
     pub(in crate::wire) role: Role,
+    /// Whether a Redis transaction cannot stand in for its request.
+    pub(in crate::wire) needs_own_request: bool,
+    /// Whether the cluster has one node.
+    pub(in crate::wire) is_alone: bool,
     /// The longest run that it may begin.
     pub(in crate::wire) commands_max: usize,
 }
@@ -37,7 +42,10 @@ pub(in crate::wire) struct Target {
     pub(in crate::wire) partition: Option<PartitionId>,
     /// `None` = that of the bucket.
     pub(in crate::wire) level: Option<Consistency>,
+    /// `r` and `w`.
+    pub(in crate::wire) numbers: [Option<u8>; 2],
     pub(in crate::wire) chosen_timeout_ms: Option<u32>,
+    pub(in crate::wire) has_session: bool,
 }
 
 /// A Redis command as its client sent it.
@@ -50,14 +58,21 @@ pub(super) struct Original {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::wire) enum Role {
     Get,
+    /// A `SET` with at most `EX` or `PX`, and without a request id.
     Set,
+    /// Any other command that is answered from plain reads.
     Read,
     /// A read whose level or bucket rules out the log, unless it needs the pages of a collection.
     PageRead,
+    /// Any other command without a script. It may also only read.
     Write,
-    /// A SET of newline-JSON, whose reply names the version that it wrote.
-    VersionedSet,
     Script,
+}
+
+impl Role {
+    pub(in crate::wire) fn is_plain_read(self) -> bool {
+        matches!(self, Self::Get | Self::Read | Self::PageRead)
+    }
 }
 
 impl Call {
@@ -72,77 +87,144 @@ impl Call {
         self.original = Some(Box::new(Original { statement, value_bytes_max }));
     }
 
-    /// `None` if the log might not do what its request does.
-    pub(in crate::wire) fn share(&self, view: &View, is_ordered: bool) -> Option<Share> {
-        let [request] = self.requests() else { return None };
-        let is_ordinary = self.asked.is_none()
-            && !self.is_exclusive()
-            && request.request_id.is_none()
-            && request.session.is_none()
-            && request.r.or(request.w).is_none();
-        let layout = view.layout.as_deref().filter(|_| is_ordinary)?;
-        let (key, mut role) = match &self.answer {
-            _ if is_ordered => (self.shared_keys().next()?, self.ordered_role(request)?),
-            Answer::Resp(answer) if answer.is_standard() => self.role(&request.op, layout)?,
-            Answer::Resp(_) | Answer::Json(_) | Answer::Silence => return None,
-        };
+    /// `None` if a run might not do what its request does.
+    pub(in crate::wire) fn share(&self, view: &View, order: Order) -> Option<Share> {
+        let (request, layout) = (self.requests().first()?, view.layout.as_deref()?);
+        let key = self.shared_keys().next().filter(|key| !layout.is_convergent(key.bucket))?;
         let partition = key.token.partition(layout.partitions);
-        if !is_ordered && !may_share_log(request, key, layout, view) {
-            role = (role == Role::Read).then_some(Role::PageRead)?;
+        let (role, needs_own_request) = if order == Order::ByKey {
+            (self.role_by_key(key, layout, view)?, false)
+        } else {
+            self.ordered_role(layout)?
+        };
+        let limit = layout.buckets.policy(key.bucket).and_then(|policy| policy.value_bytes_max);
+        if let (Op::Put { value, .. }, Some(limit)) = (&request.op, limit)
+            && check::length(value.len()) > u64::from(limit)
+        {
+            return None;
         }
-        let may_span = is_ordered && role != Role::VersionedSet
+        let may_span = order != Order::ByKey
             || role == Role::Script
                 && self.transaction().is_some_and(|it| it.spans(layout.partitions));
         let target = Target {
             bucket: layout.placed(key.bucket),
             partition: (!may_span).then_some(partition),
             level: (!request.by_policy).then_some(request.level),
+            numbers: [request.r, request.w],
             chosen_timeout_ms: request.is_timeout_chosen.then_some(request.left_ms),
+            has_session: request.session.is_some(),
         };
-        let is_long = is_ordered && target.bucket.is_single_partition();
+        let is_long =
+            order != Order::ByKey && (role == Role::Set || target.bucket.is_single_partition());
         let commands_max = if is_long { ORDERED_RUN_COMMANDS_MAX } else { RUN_COMMANDS_MAX };
-        (!layout.is_convergent(key.bucket)).then_some(Share { target, role, commands_max })
+        let is_alone = layout.roles.len() == 1;
+        Some(Share { target, role, needs_own_request, is_alone, commands_max })
     }
 
-    /// Its role in a bucket whose every request uses the log.
-    fn ordered_role(&self, request: &Request) -> Option<Role> {
-        let plain = if request.op.is_write() { Role::Write } else { Role::Read };
-        if let Some(it) = self.transaction() {
-            let role = if it.has_script { Role::Script } else { plain };
-            (it.watched.is_empty() && it.scope.is_none()).then_some(role)
-        } else if let (Answer::Json(_), Op::Put { context, expiry, .. }) =
-            (&self.answer, &request.op)
-        {
-            let is_blind = !request.previous
-                && *context == WriteContext::Known
-                && matches!(expiry, Expiry::Never | Expiry::After(1..=SHARED_TTL_MS_MAX));
-            is_blind.then_some(Role::VersionedSet)
-        } else {
-            self.original.is_some().then_some(plain)
+    /// Its role among calls that are ordered only by their keys.
+    fn role_by_key(&self, key: &Key, layout: &Layout, view: &View) -> Option<Role> {
+        let [request] = self.requests() else { return None };
+        let is_ordinary = self.asked.is_none()
+            && !self.is_exclusive()
+            && request.request_id.is_none()
+            && request.session.is_none()
+            && request.r.or(request.w).is_none();
+        let stays_in_partition = self
+            .transaction()
+            .is_none_or(|it| !it.spans(layout.partitions) || is_spanning_script(it, layout));
+        let role = self.standard_role().filter(|_| is_ordinary && stays_in_partition)?;
+        if may_share_log(request, key, layout, view) {
+            return Some(role);
+        }
+        (role == Role::Read).then_some(Role::PageRead)
+    }
+
+    /// Its role among ordered calls, and whether it needs its own request.
+    fn ordered_role(&self, layout: &Layout) -> Option<(Role, bool)> {
+        let request = self.requests().first()?;
+        let fits_session = |request: &Request| {
+            request.session.as_deref().is_none_or(|it| may_use_log(it, &request.op, layout))
+        };
+        if !self.requests().iter().all(fits_session) {
+            return None;
+        }
+        let plain = if matches!(request.op, Op::Get { .. }) { Role::Read } else { Role::Write };
+        let role = match self.transaction() {
+            Some(it) if !it.watched.is_empty() || it.scope.is_some() => return None,
+            Some(it) if it.has_script => Some(Role::Script),
+            Some(_) => Some(plain),
+            None => self.standard_role().or(self.original.is_some().then_some(plain)),
+        };
+        let is_statement = matches!(self.answer, Answer::Resp(_)) && request.request_id.is_none();
+        match role.filter(|_| is_statement) {
+            Some(role) if request.session.is_none() => Some((role, false)),
+            Some(role) => self.may_be_member().then_some((role, true)),
+            None => (self.may_be_member() && self.has_typed_request()).then_some((plain, true)),
         }
     }
 
+    /// Whether it can be in a run of requests, which has no scripts and publishes nothing.
+    pub(in crate::wire) fn may_be_member(&self) -> bool {
+        self.transaction().is_none_or(|it| !it.has_script && !it.has_publish)
+    }
+
+    /// Whether a run of requests can take its request as it is.
     #[expect(clippy::wildcard_enum_match_arm, reason = "a new request is safe if it runs alone")]
-    fn role<'a>(&self, op: &'a Op, layout: &Layout) -> Option<(&'a Key, Role)> {
+    fn has_typed_request(&self) -> bool {
+        let request = match self.requests() {
+            [request] => request,
+            all => return all.iter().all(|it| matches!(it.op, Op::Get { .. })),
+        };
+        match &request.op {
+            Op::Get { .. } => self.answer.shown().is_none_or(|shown| !shown.has_losers),
+            // A retry would take the plain path, and not find a result in the log.
+            Op::Put { context: WriteContext::Known, .. } | Op::Batch { .. } => {
+                request.request_id.is_none()
+            }
+            Op::Delete { context: WriteContext::Known, .. } | Op::Expire { .. } => true,
+            Op::Conditional(command) => match &**command {
+                Command::Set { condition, .. }
+                | Command::SetCollection { condition, .. }
+                | Command::Delete { condition, .. } => !matches!(condition, Condition::Version(_)),
+                Command::Increment { .. }
+                | Command::IncrementFloat { .. }
+                | Command::Append { .. }
+                | Command::GetMany { .. }
+                | Command::DeleteMany { .. }
+                | Command::Transaction(_) => true,
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+
+    /// The role of a Redis command that a run can rebuild from its only request.
+    fn standard_role(&self) -> Option<Role> {
+        let ([request], Answer::Resp(answer)) = (self.requests(), &self.answer) else {
+            return None;
+        };
+        self.role(&request.op).filter(|_| answer.is_standard())
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a new request is safe if it runs alone")]
+    fn role(&self, op: &Op) -> Option<Role> {
         use Expiry::{After, Never};
         Some(match op {
-            Op::Get { key } if self.transaction().is_some() => (key, Role::Read),
-            Op::Get { key } => (key, Role::Get),
-            Op::Put { key, context: WriteContext::Known, expiry: Never | After(1..), .. } => {
-                (key, Role::Set)
-            }
-            Op::Delete { key, context: WriteContext::Known } => (key, Role::Write),
-            Op::Expire { key, expiry: After(1..), only_if } if *only_if == OnlyIf::default() => {
-                (key, Role::Write)
+            Op::Get { .. } if self.transaction().is_some() => Role::Read,
+            Op::Get { .. } => Role::Get,
+            Op::Put {
+                context: WriteContext::Known,
+                expiry: Never | After(1..=SHARED_TTL_MS_MAX),
+                ..
+            } => Role::Set,
+            Op::Delete { context: WriteContext::Known, .. } => Role::Write,
+            Op::Expire { expiry: After(1..), only_if, .. } if *only_if == OnlyIf::default() => {
+                Role::Write
             }
             Op::Conditional(command) => match &**command {
-                Command::Increment { key, .. } => (key, Role::Write),
-                Command::Transaction(it)
-                    if it.watched.is_empty()
-                        && it.scope.is_none()
-                        && (!it.spans(layout.partitions) || is_spanning_script(it, layout)) =>
-                {
-                    (it.keys.first()?, if it.has_script { Role::Script } else { Role::Write })
+                Command::Increment { .. } => Role::Write,
+                Command::Transaction(it) if it.watched.is_empty() && it.scope.is_none() => {
+                    if it.has_script { Role::Script } else { Role::Write }
                 }
                 _ => return None,
             },
@@ -159,20 +241,48 @@ impl Call {
         if let Command::Transaction(transaction) = &**command { Some(transaction) } else { None }
     }
 
-    /// The keys of a call that has a [`Share`].
+    /// The keys of the requests that it has not sent.
     pub(in crate::wire) fn shared_keys(&self) -> impl Iterator<Item = &Key> {
-        let op = &self.requests().first().expect("it has not been sent").op;
-        let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
-        let keys = if let Op::Conditional(command) = op
-            && let Command::GetMany { keys }
-            | Command::DeleteMany { keys }
-            | Command::Transaction(Transaction { keys, .. }) = &**command
-        {
-            keys.as_slice()
+        self.requests().iter().flat_map(|Request { op, .. }| {
+            let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
+            let keys = if let Op::Conditional(command) = op
+                && let Command::GetMany { keys }
+                | Command::DeleteMany { keys }
+                | Command::Transaction(Transaction { keys, .. }) = &**command
+            {
+                keys.as_slice()
+            } else {
+                op.key().map_or(&[][..], std::slice::from_ref)
+            };
+            keys.iter().chain(items.iter().map(|item| &item.key))
+        })
+    }
+
+    /// The request that stands for it in a run of requests.
+    pub(in crate::wire) fn member_request(&self, bucket: PlacedBucket) -> Request {
+        let first = self.requests().first().expect("it has not been sent");
+        let command = if self.is_evaluated_in_run() {
+            let mut own = Builder::new(bucket).into_single(usize::MAX);
+            self.add_to(&mut own);
+            own.is_block = self.transaction().is_some_and(|it| it.is_block);
+            own.keys.sort_unstable();
+            own.keys.dedup();
+            Command::Transaction(own)
+        } else if self.requests().len() > 1 {
+            Command::GetMany { keys: self.shared_keys().cloned().collect() }
         } else {
-            op.key().map_or(&[][..], std::slice::from_ref)
+            return first.clone();
         };
-        keys.iter().chain(items.iter().map(|item| &item.key))
+        Request { op: Op::Conditional(Box::new(command)), ..first.clone() }
+    }
+
+    /// Whether its member of a run of requests is made from its Redis command.
+    pub(in crate::wire) fn is_evaluated_in_run(&self) -> bool {
+        matches!(self.answer, Answer::Resp(_))
+            && self.requests().first().is_some_and(|request| request.request_id.is_none())
+            && (self.standard_role().is_some()
+                || self.original.is_some()
+                || self.transaction().is_some())
     }
 
     /// Appends the commands of a call that has a [`Share`] to the transaction of a run.
@@ -205,16 +315,27 @@ impl Call {
         if let Answer::Resp(answer) = &mut self.answer {
             answer.expect_evaluated();
         }
+        // The result lists the events for a session.
+        self.asked.iter_mut().for_each(Vec::clear);
+    }
+
+    /// Takes a reply from a run as if it were the reply to its own request.
+    pub(in crate::wire) fn on_own_reply(&mut self, reply: Reply) {
+        self.read_at_one_instant();
+        let (slot, _) = self.next_request().expect("it has not been sent");
+        self.on_reply(slot, reply);
     }
 }
 
-/// The reply to a [`Role::VersionedSet`] that made this event in a run.
-pub(in crate::wire) fn versioned_reply(
-    (partition, dot): (PartitionId, Dot),
-    run: &Written,
-) -> Reply {
-    let context = encode_context(partition, &[dot].into_iter().collect()).into();
-    Reply::Written(Written { dot, context, siblings: 1, ..run.clone() })
+/// Whether the log meets what a session asks of an operation. The log reads a majority, which may
+/// lack a plain write that the session has seen.
+fn may_use_log(session: &SessionPart, op: &Op, layout: &Layout) -> bool {
+    let is_decided = || {
+        let seen = session.seen.clone().without_ring_epoch();
+        seen.parts().all(|(actor, ..)| actor.is_log())
+    };
+    (session.ring.partitions == 0 || session.ring == layout.ring())
+        && (op.is_write() || is_decided())
 }
 
 /// The command that does what a request with a [`Role`] does.

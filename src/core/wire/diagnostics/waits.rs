@@ -17,7 +17,7 @@ use crate::wire::{Call, Facts};
 pub(in crate::wire) struct Timeline {
     /// When the last earlier command that conflicts with it ended.
     pub(in crate::wire) unlocked_at: Mono,
-    started_at: Mono,
+    pub(in crate::wire) started_at: Mono,
     /// When it had all its replies.
     pub(in crate::wire) ended_at: Mono,
     pub(in crate::wire) work: Work,

@@ -191,6 +191,7 @@ impl Draw {
             previous: self.flag(),
             is_timeout_chosen: false,
             variation: None,
+            collect: crate::api::Collect::No,
             context: true,
             session: self.maybe(|_| Box::default()),
         }

@@ -1,4 +1,5 @@
-//! Which calls of a connection conflict: first-in, first-out reader-writer locks on their keys.
+//! Which calls of a connection conflict, unless they are ordered (`order.rs`): first-in, first-out
+//! reader-writer locks on their keys.
 //!
 //! | call | waits for earlier |
 //! | --- | --- |
@@ -6,7 +7,6 @@
 //! | a write of named keys | reads and writes of those keys; reads without keys |
 //! | a script | calls on any key of its partition, and later ones wait for it |
 //! | a script that may use undeclared keys (`scripts.rs`) | all; later ones wait |
-//! | any call in a linearizable bucket | such calls, and whatever a write would wait for |
 //! | a read without keys (scan, count, search, PUBLISH) | writes |
 //! | a write without keys (bucket change, FLUSHDB), BLPOP | all calls, and later ones wait |
 //!
@@ -22,8 +22,7 @@ use super::scripts::Fingerprint;
 use crate::api::{Command, Expiry, Op, Request};
 use crate::hash::{PartitionId, Token};
 
-/// The calls that keep their order whatever their keys all lock this token: transactions with a
-/// PUBLISH, and calls in linearizable buckets.
+/// Transactions with a PUBLISH keep their order whatever their keys, by locking this token.
 const SEQUENCE: Token = Token(0);
 /// The most keys that are used without locks, which bounds the cost of adding one.
 const UNLOCKED_KEYS_MAX: usize = 2_048;
@@ -139,14 +138,6 @@ impl Footprint {
     pub(super) fn serialize_reads(&mut self) {
         if self.mode == Mode::Read && !self.tokens.is_empty() {
             self.mode = Mode::SerialRead;
-        }
-    }
-
-    /// Makes it take turns with all other calls of the sequence.
-    pub(super) fn join_sequence(&mut self) {
-        self.mode = Mode::Write;
-        if self.tokens.first().is_some_and(|&first| first != SEQUENCE) {
-            self.tokens.insert(0, SEQUENCE);
         }
     }
 

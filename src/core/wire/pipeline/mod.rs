@@ -1,20 +1,23 @@
 //! The pipeline of one connection: its calls from decoding to their answers, and the order in which
 //! they take effect.
 //!
-//! A call starts when every earlier call that conflicts with it has ended; all other calls run
-//! concurrently. `locks` derives the conflicts from the requests alone, so a new command is ordered
-//! without code of its own. Calls that wait only for each other may share a commit (`runs`) or
-//! their reads (`reads`). The server and the simulator both drive this type.
+//! At `strict`, and in linearizable buckets, a call starts when all earlier calls have ended
+//! (`order`). Elsewhere it waits only for those that conflict with it. `locks` derives the
+//! conflicts from the requests alone, so a new command is ordered without code of its own. Calls
+//! that wait only for each other may share a commit (`runs`, `sets`) or their reads (`reads`). The
+//! server and the simulator both drive this type.
 //!
 //! Invariants: answers leave in the order of the calls. The oldest call never waits for another, so
 //! a pipeline cannot deadlock. A write that ends with an unknown outcome may still be applied, so
-//! the conflicting calls that are queued behind it are refused instead of being started.
+//! the calls that wait for it are refused instead of being started.
 
 mod admission;
 mod locks;
+mod order;
 mod reads;
 mod runs;
 mod scripts;
+mod sets;
 #[cfg(test)]
 mod tests;
 
@@ -22,11 +25,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::call::sharing::Share;
 use super::call::{Call, reply_bytes};
-use super::{ClientsCall, ControlCall, Demand};
+use super::{ClientsCall, ControlCall, Demand, Facts};
 use crate::api::{self, Fault, Outcome, Reply, Request};
 use crate::cluster::{Layout, View};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::Order;
 use crate::time::Mono;
 pub use admission::Admitted;
 use locks::{Footprint, LockTable, Mode, OpenKeys};
@@ -44,7 +48,15 @@ pub struct Pipeline {
     first: u64,
     /// Numbers of the calls that have started and have a request to submit, in ascending order.
     runnable: VecDeque<u64>,
-    /// How many calls have not ended.
+    /// The ordered calls that have not ended, and the other calls that wait for one of them.
+    queue: VecDeque<u64>,
+    /// The queued calls before this number are refused when their turn comes.
+    refused_before: u64,
+    /// The reason for the latest refusal of waiting calls.
+    refusal: fn() -> Fault,
+    /// How many ordered calls in a row have run out of time.
+    timeouts: u8,
+    /// How many calls have requested their locks and not ended.
     open: usize,
     locks: LockTable,
     /// The runs in flight, by their first calls.
@@ -59,8 +71,10 @@ pub struct Pipeline {
     unlocked: Option<Mode>,
     /// Shows that they do not conflict, if their mode shares no key.
     open_keys: OpenKeys,
-    /// The most calls in the next read group.
-    group_calls_max: usize,
+    /// The most calls in the next read group, once there has been one.
+    group_calls_max: Option<usize>,
+    /// Whether keyspace notifications are on, so that no write may be left out.
+    has_key_events: bool,
     /// The size of the ring, from the first script on. Until then no call locks a partition.
     partitions: Option<u16>,
     /// The sum of [`Entry::held_bytes`] and [`Entry::queued_bytes`].
@@ -87,23 +101,24 @@ pub struct RequestSlot {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 struct Entry {
     call: Call,
-    /// `None` = it has ended.
+    /// `None` = it is ordered, or has ended.
     footprint: Option<Footprint>,
-    /// Locks that it still waits for.
+    /// Locks that it still waits for. Its place in the queue counts as one.
     awaited_locks: usize,
     /// Set if it may be part of a run, and has had to wait or is waited for.
     share: Option<Share>,
     /// The read group that it begins.
     group: Option<Box<Group>>,
     grouping: Grouping,
-    /// See [`Call::is_ordered`].
-    is_ordered: bool,
+    order: Order,
     /// Whether it was sent as part of a run or a read group.
     is_in_run: bool,
     /// Whether it conflicts with an earlier write of unknown outcome.
     is_refused: bool,
     /// Whether one of its own writes has an unknown outcome.
     is_unknown: bool,
+    /// Whether it is counted in [`Pipeline::timeouts`].
+    has_timed_out: bool,
     /// Bytes that it keeps for its answer.
     held_bytes: usize,
     /// Bytes of its requests, while it waits for a lock.
@@ -115,6 +130,7 @@ impl Pipeline {
     pub fn fit_alone(call: &mut Call, view: &View) {
         if let Some(layout) = view.layout.as_deref().filter(|_| !call.is_ready()) {
             call.fit_to(layout);
+            call.collect_one_by_one();
         }
     }
 
@@ -124,6 +140,10 @@ impl Pipeline {
             calls: VecDeque::new(),
             first,
             runnable: VecDeque::new(),
+            queue: VecDeque::new(),
+            refused_before: 0,
+            refusal: behind_unknown_write,
+            timeouts: 0,
             open: 0,
             locks: LockTable::default(),
             runs: BTreeMap::new(),
@@ -132,7 +152,8 @@ impl Pipeline {
             script_limit: runs::ScriptLimit::NONE,
             unlocked: None,
             open_keys: OpenKeys::default(),
-            group_calls_max: reads::FIRST_GROUP_CALLS,
+            group_calls_max: None,
+            has_key_events: false,
             partitions: None,
             held_bytes: 0,
             throttled: None,
@@ -148,6 +169,12 @@ impl Pipeline {
         self.now = now;
     }
 
+    /// Takes note of the node's settings, for the calls that wait.
+    #[inline]
+    pub fn use_facts(&mut self, facts: &Facts<'_>) {
+        self.has_key_events = facts.has_keyspace_events();
+    }
+
     /// Appends a call that was decoded from `decoded_bytes` bytes, at a node with this `view`.
     pub fn push(&mut self, call: Call, decoded_bytes: usize, view: &View) {
         let number = self.next_number();
@@ -159,8 +186,10 @@ impl Pipeline {
             // It needs no shard, and its answer may repeat what was sent.
             entry.held_bytes = decoded_bytes;
         } else {
-            entry.is_ordered = layout.is_some_and(|layout| entry.call.is_ordered(layout));
-            let footprint = self.footprint(&entry, layout);
+            entry.order = layout.map_or(Order::ByKey, |layout| entry.call.order(layout));
+            if !entry.is_ordered() {
+                entry.footprint = Some(self.footprint(&entry.call, layout));
+            }
             // Many requests take far more memory than the command that they came from.
             if entry.call.requests().len() > 2 {
                 entry.held_bytes = entry.call.requests().len() * KEY_BYTES;
@@ -168,15 +197,20 @@ impl Pipeline {
             if let Some(layout) = layout {
                 entry.call.fit_to(layout);
             }
-            entry.awaited_locks = self.lock(number, &footprint);
-            entry.footprint = Some(footprint);
-            self.open += 1;
-            if entry.awaited_locks == 0 {
-                self.runnable.push_back(number);
+            if let Some(footprint) = entry.footprint.as_ref().filter(|_| self.queue.is_empty()) {
+                entry.awaited_locks = self.lock(number, footprint);
+                self.open += 1;
+                if entry.awaited_locks == 0 {
+                    self.runnable.push_back(number);
+                } else {
+                    self.share_first(view);
+                }
             } else {
+                self.enqueue(number, &mut entry, view);
+            }
+            if entry.awaited_locks > 0 {
                 sometimes!("a pipelined command waited for an earlier one");
-                entry.share = entry.call.share(view, entry.is_ordered);
-                self.share_first(view);
+                entry.share = entry.call.share(view, entry.order);
                 entry.queued_bytes = entry.call.requests().iter().map(|it| it.op.bytes()).sum();
             }
         }
@@ -185,8 +219,8 @@ impl Pipeline {
     }
 
     /// What a new call must lock.
-    fn footprint(&mut self, entry: &Entry, layout: Option<&Layout>) -> Footprint {
-        let (call, requests) = (&entry.call, entry.call.requests());
+    fn footprint(&mut self, call: &Call, layout: Option<&Layout>) -> Footprint {
+        let requests = call.requests();
         if call.is_exclusive() {
             return Footprint::everything();
         }
@@ -198,9 +232,7 @@ impl Pipeline {
                 && !bucket().is_some_and(|bucket| layout.is_linearizable(bucket))
         });
         let mut footprint = Footprint::of(requests, is_alone);
-        if entry.is_ordered {
-            footprint.join_sequence();
-        } else if layout.is_some() && (!is_alone || call.may_read_pages()) {
+        if layout.is_some() && (!is_alone || call.may_read_pages()) {
             footprint.serialize_reads();
         }
         if footprint.has_script() {
@@ -236,7 +268,9 @@ impl Pipeline {
     #[inline(always)]
     fn next_runnable(&mut self, scripts_max: u64) -> Option<(RequestSlot, Box<Request>)> {
         let number = *self.runnable.front()?;
-        if self.unlocked.is_none() && self.entry(number).is_unsent() {
+        let may_be_awaited =
+            if self.open == 0 { self.queue.len() > 1 } else { self.unlocked.is_none() };
+        if may_be_awaited && self.entry(number).is_unsent() {
             self.start_group(number);
         }
         let entry = self.entry(number);
@@ -251,7 +285,7 @@ impl Pipeline {
         let call = if let Some(group) = &mut entry.group {
             &mut group.call
         } else {
-            entry.grouping = Grouping::Started;
+            (entry.grouping, entry.share) = (Grouping::Started, None);
             &mut entry.call
         };
         let (slot, request) = call.next_request().expect("a runnable call has a request");
@@ -269,6 +303,11 @@ impl Pipeline {
         }
         if matches!(&*reply, Reply::Evaluated { result, .. } if result.is_confined) {
             self.on_confined(number);
+        }
+        if let Reply::Fault(fault) = &*reply {
+            self.count_timeout(number, fault);
+        } else {
+            self.timeouts = 0;
         }
         let entry = self.entry(number);
         if entry.call.sets.is_some() {
@@ -292,7 +331,7 @@ impl Pipeline {
         if has_ended {
             self.end(number);
         } else if has_request && !had_request {
-            // A walk asks for its next page, or a blocking command tries again.
+            // A walk asks for its next page, or a collect or a blocking command tries again.
             self.make_runnable(number);
         }
     }
@@ -412,7 +451,7 @@ impl Pipeline {
             return 0;
         }
         if self.unlocked.take().is_some() {
-            for (earlier, entry) in (self.first..).zip(&self.calls) {
+            for (earlier, entry) in (self.first..number).zip(&self.calls) {
                 let awaited = entry.footprint.as_ref().map(|it| self.locks.acquire(earlier, it));
                 assert_eq!(awaited.unwrap_or(0), 0, "calls without locks do not conflict");
             }
@@ -426,9 +465,10 @@ impl Pipeline {
         self.release(number, &mut refused);
         while let Some(number) = refused.pop() {
             sometimes!("a pipelined command was refused behind a write of unknown outcome");
+            let refusal = self.refusal;
             let call = &mut self.entry(number).call;
             while let Some((slot, _)) = call.next_request() {
-                call.on_reply(slot, Reply::Fault(behind_unknown_write()));
+                call.on_reply(slot, Reply::Fault(refusal()));
             }
             self.release(number, &mut refused);
         }
@@ -436,36 +476,57 @@ impl Pipeline {
 
     /// Releases the locks of a call. Calls that get their last lock start, or join `refused`.
     fn release(&mut self, number: u64, refused: &mut Vec<u64>) {
-        self.open -= 1;
-        let (now, entry) = (self.now, self.entry(number));
+        let (now, next_number) = (self.now, self.next_number());
+        let entry = self.entry(number);
         entry.call.timeline.ended_at = now;
         let (footprint, is_unknown) = (entry.footprint.take(), entry.is_unknown);
-        let footprint = footprint.expect("a call ends once");
+        if is_unknown {
+            self.refused_before = next_number;
+            self.refusal = behind_unknown_write;
+        }
+        if let Some(footprint) = footprint {
+            self.open -= 1;
+            self.unlock(&footprint, is_unknown, refused);
+        } else {
+            assert_eq!(self.queue.pop_front(), Some(number), "ordered calls end in their order");
+        }
+        if self.open == 0 {
+            self.advance_queue(refused);
+        }
+    }
+
+    fn unlock(&mut self, footprint: &Footprint, is_unknown: bool, refused: &mut Vec<u64>) {
         if self.unlocked.is_some() {
-            return self.open_keys.remove(&footprint);
+            return self.open_keys.remove(footprint);
         }
         if is_unknown {
-            for waiter in self.locks.conflicting_waiters(&footprint) {
+            for waiter in self.locks.conflicting_waiters(footprint) {
                 self.entry(waiter).is_refused = true;
             }
         }
-        for granted in self.locks.release(&footprint) {
-            let entry = self.entry(granted);
-            entry.awaited_locks -= 1;
-            if entry.awaited_locks > 0 {
-                continue;
-            }
-            entry.call.timeline.unlocked_at = now;
-            let (is_refused, bytes) = (entry.is_refused, std::mem::take(&mut entry.queued_bytes));
-            self.held_bytes -= bytes;
-            if self.entry(granted).is_in_run {
-                continue;
-            }
-            if is_refused {
-                refused.push(granted);
-            } else {
-                self.make_runnable(granted);
-            }
+        for granted in self.locks.release(footprint) {
+            self.grant(granted, refused);
+        }
+    }
+
+    /// Gives a call one of the locks that it waits for.
+    fn grant(&mut self, number: u64, refused: &mut Vec<u64>) {
+        let (now, entry) = (self.now, self.entry(number));
+        entry.awaited_locks -= 1;
+        if entry.awaited_locks > 0 {
+            return;
+        }
+        entry.call.timeline.unlocked_at = now;
+        let (is_in_run, is_refused) = (entry.is_in_run, entry.is_refused);
+        let bytes = std::mem::take(&mut entry.queued_bytes);
+        self.held_bytes -= bytes;
+        if is_in_run {
+            return;
+        }
+        if is_refused {
+            refused.push(number);
+        } else {
+            self.make_runnable(number);
         }
     }
 
@@ -476,6 +537,10 @@ impl Pipeline {
 }
 
 impl Entry {
+    fn is_ordered(&self) -> bool {
+        self.order != Order::ByKey
+    }
+
     /// Whether no request has been sent for it.
     fn is_unsent(&self) -> bool {
         self.grouping == Grouping::Possible && !self.is_in_run
@@ -489,10 +554,11 @@ impl Entry {
             share: None,
             group: None,
             grouping: Grouping::Possible,
-            is_ordered: false,
+            order: Order::ByKey,
             is_in_run: false,
             is_refused: false,
             is_unknown: false,
+            has_timed_out: false,
             held_bytes: 0,
             queued_bytes: 0,
         }
@@ -501,8 +567,8 @@ impl Entry {
 
 fn behind_unknown_write() -> Fault {
     let detail = String::from(
-        "this command was not run, because it was queued behind a write to the same keys whose \
-         outcome is unknown; nothing of it was applied",
+        "this command was not run, because it was queued behind a write whose outcome is \
+         unknown; nothing of it was applied",
     );
     Fault::Unavailable { needed: 1, answered: 0, detail }
 }

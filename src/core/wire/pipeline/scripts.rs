@@ -1,4 +1,4 @@
-//! Which scripts may run beside other calls of their connection.
+//! Which scripts may run beside other calls of their connection, unless they are ordered.
 //!
 //! A script may use any key, so it waits for all earlier calls and holds back all later ones. Its
 //! reply says whether its source rules that out (`redis/script/confinement/`). If so, its further
@@ -46,7 +46,8 @@ impl Pipeline {
         }
         // Every other open call waits for this one, both before and afterwards.
         self.locks = LockTable::default();
-        for (other, entry) in (self.first..).zip(&mut self.calls) {
+        let queued = self.queue.front().copied().unwrap_or(u64::MAX);
+        for (other, entry) in (self.first..queued).zip(&mut self.calls) {
             if let Some(footprint) = &mut entry.footprint {
                 footprint.unproven.take_if(|it| *it == scripts && other != number);
                 entry.awaited_locks = self.locks.acquire(other, footprint);

@@ -1,5 +1,7 @@
 //! Which commands of a connection run at the same time.
 
+mod strict;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -8,7 +10,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::api::{Consistency, RequestId, Rerun};
+use crate::api::{BucketChange, Consistency, RequestId, Rerun};
 use crate::cluster::{ClusterId, Layout, Phase, Role, RollbackStatus};
 use crate::hash::Key;
 use crate::redis::{Evaluated, Value};
@@ -101,8 +103,15 @@ fn only_commands_with_overlapping_keys_wait_for_one_another() {
     }
 }
 
-/// A driver at the only node of a cluster with four partitions.
+/// A driver at the only node of a cluster with four partitions, whose level is `quorum`.
 fn on_single_node() -> Driver {
+    let (mut driver, level) = (with_defaults(), Some(Consistency::Quorum));
+    let change = BucketChange { name: String::from("default"), level, ..BucketChange::default() };
+    Arc::make_mut(driver.view.layout.as_mut().unwrap()).buckets.change(&change, 3).unwrap();
+    driver
+}
+
+fn with_defaults() -> Driver {
     let mut driver = Driver::new();
     let role = Role {
         name: String::from("n1"),
@@ -134,7 +143,7 @@ fn scripts_that_took_too_long_together_go_on_in_shorter_runs() {
     driver.end(0, &Fault::TimedOut);
     for length in [16, 4] {
         assert_eq!(driver.running(), [1]);
-        assert_eq!(driver.pipeline.runs[&1].len(), length);
+        assert_eq!(driver.pipeline.runs[&1].members.len(), length);
         driver.end(1, &Rerun::RunTooLong.into_fault());
     }
     assert_eq!(driver.running(), [1]);
@@ -163,7 +172,7 @@ fn a_write_that_has_not_been_submitted_begins_the_run_of_those_behind_it() {
     driver.send("RPUSH b 1");
     assert!(!driver.pipeline.may_extend_run());
     assert_eq!(driver.running(), [0, 3]);
-    assert_eq!(driver.pipeline.runs[&0].len(), 3);
+    assert_eq!(driver.pipeline.runs[&0].members.len(), 3);
 }
 
 /// A driver at a single node whose default bucket may be linearizable.
@@ -181,14 +190,14 @@ fn a_linearizable_bucket_sends_a_pipeline_as_one_run_and_after_a_refusal_one_by_
     let mut driver = with_policy(true);
     driver.send(commands);
     assert_eq!(driver.running(), [0]);
-    assert_eq!(driver.pipeline.runs[&0].len(), 7);
+    assert_eq!(driver.pipeline.runs[&0].members.len(), 7);
     assert_eq!(with_policy(true).waves(commands), [0, 0, 1, 2, 3, 4, 5, 6].map(|it| [it]));
 }
 
 #[test]
 fn newline_json_keeps_its_order_in_a_linearizable_bucket_unless_it_waives_that() {
     let commands = r#"{"cmd":"DELETE","key":"a"}|{"cmd":"DELETE","key":"b"}"#;
-    assert_eq!(with_policy(true).waves(commands), [[0], [1]]);
+    assert_eq!(with_policy(true).waves(commands), [[0], [0], [1]]);
     assert_eq!(with_policy(true).waves(&commands.replace('}', r#","unordered":true}"#)), [[0, 1]]);
 }
 

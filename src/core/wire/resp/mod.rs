@@ -25,6 +25,7 @@ mod writer;
 pub use admin::clients::{
     ClientAction, ClientAddress, ClientInfo, ClientQuery, ClientsCall, ClientsFound,
 };
+pub(super) use admin::config::keyspace_events;
 
 use super::call::{self, Call};
 use answer::Body;

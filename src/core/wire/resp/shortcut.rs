@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::answer::Body;
 use super::plan::{Planner, plain, request};
-use crate::api::{self, Condition, Expiry, Item, Op, Request, Session, WriteContext};
+use crate::api::{self, Condition, Consistency, Expiry, Item, Op, Request, Session, WriteContext};
 use crate::limits::BATCH_KEYS_MAX;
 use crate::redis::commands::{Command, Shortcut};
 use crate::redis::options::{self, ExpiryOption, SetOptions};
@@ -21,8 +21,15 @@ impl Planner {
         session: &Session,
     ) -> Result<Call, Refusal> {
         let mut planned = self.parse_shortcut(command, shortcut, arguments, session);
+        // A run can rebuild the most frequent commands from their requests.
+        let is_plain = matches!(
+            (shortcut, arguments.len()),
+            (Shortcut::Get | Shortcut::Increment, _) | (Shortcut::Set, 3) | (Shortcut::Del, 2)
+        );
         if let Ok(call) = &mut planned
-            && (arguments.bucket.is_single_partition()
+            && !is_plain
+            && (session.level.is_none_or(|level| level == Consistency::Strict)
+                || arguments.bucket.is_single_partition()
                 || session.linearizable.contains(&session.bucket))
         {
             call.keep_original(arguments, self.value_bytes_max);

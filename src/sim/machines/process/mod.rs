@@ -1036,6 +1036,7 @@ impl Running {
             gauges: &self.gauges,
         };
         conn.connection.use_view(view);
+        conn.pipeline.use_facts(&facts);
         for call in conn.connection.join(&facts, Some(&mut self.frame)).1 {
             conn.pipeline.push(call, 0, view);
             self.next_call += 1;

@@ -56,9 +56,13 @@ impl Running {
         setup: &Setup,
         out: &mut Vec<Effect>,
     ) {
-        if self.connections.get_mut(&client).is_some_and(|it| it.connection.on_part(part)) {
-            self.flush(now, client, setup, out);
-            self.serve(now, client, setup, out);
+        match self.connections.get_mut(&client).and_then(|it| it.connection.on_part(part)) {
+            Some(again) if again.is_empty() => {
+                self.flush(now, client, setup, out);
+                self.serve(now, client, setup, out);
+            }
+            Some(again) => self.parts.send(client, again, out),
+            None => {}
         }
     }
 }

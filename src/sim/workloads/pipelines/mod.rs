@@ -1,10 +1,10 @@
 //! Clients that send RESP pipelines, and check every reply against a sequential model.
 //!
-//! Each client has a few keys of its own and two connections, which take turns at level `quorum`.
+//! Each client has a few keys of its own and two connections, which take turns at level `strict`.
 //! With sites, every other client stays in one site and uses `local`.
 //! Invariants: N1, every reply is that of a map to which the commands that were not refused are
 //! applied in order; N2, a command that overlaps an earlier write of unknown outcome in its
-//! pipeline is refused.
+//! pipeline is refused, and at `strict` so is any later command.
 //!
 //! A client that cannot know what its keys hold (an unknown outcome, a lost connection) moves on to
 //! new ones. So it does where the documentation promises less than the model: where a wrong clock
@@ -74,6 +74,8 @@ struct Sent {
     at_us: u64,
     commands: Vec<Command>,
     preamble: usize,
+    /// Whether its commands wait for each other, whatever their keys are.
+    is_ordered: bool,
     /// Those to the preamble come first.
     replies: Vec<Reply>,
 }
@@ -138,6 +140,7 @@ impl PipelineClient {
             at_us: io.env.now_us,
             commands,
             preamble: PREAMBLE,
+            is_ordered: level == "strict",
             replies: Vec::new(),
         });
     }
@@ -169,8 +172,14 @@ impl PipelineClient {
         if !commands.is_empty() {
             io.send(connection, text.into());
             let at_us = io.env.now_us;
-            self.sent =
-                Some(Sent { connection, at_us, commands, preamble: 0, replies: Vec::new() });
+            self.sent = Some(Sent {
+                connection,
+                at_us,
+                commands,
+                preamble: 0,
+                is_ordered: false,
+                replies: Vec::new(),
+            });
         }
     }
 
@@ -195,7 +204,9 @@ impl PipelineClient {
                     return self.move_on();
                 }
                 unknown.extend(keys.into_iter().filter(|_| error.starts_with("UNKNOWN")));
-            } else if keys.iter().any(|key| unknown.contains(key)) {
+            } else if sent.is_ordered && !unknown.is_empty()
+                || keys.iter().any(|key| unknown.contains(key))
+            {
                 // A single node applies blind writes in order without holding them back.
                 if io.env.options.founders() > 1 {
                     self.report(io.truth, REFUSED_BEHIND_UNKNOWN, keys[0], "a refusal");

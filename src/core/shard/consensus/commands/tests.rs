@@ -170,6 +170,7 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
             scope: None,
             wait: None,
             needs_listing: false,
+            requests: Box::default(),
             is_traced: false,
             receivers: None,
             relocation: None,

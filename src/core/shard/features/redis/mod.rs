@@ -23,6 +23,7 @@ mod scripts;
 mod subscriptions;
 mod transaction;
 
+use super::spanning::run;
 use super::tracking::Tracking;
 use crate::api::transaction::Notice;
 use crate::api::{Command, Fault, Op, Request};
@@ -103,6 +104,9 @@ impl Redis {
         let Command::Transaction(transaction) = *command else {
             unreachable!("the caller matched it")
         };
+        if !transaction.requests.is_empty() {
+            return run::begin(cx, origin, request, transaction.requests);
+        }
         if functions::are_used_by(&transaction) {
             return functions::begin(cx, self, origin, request, transaction);
         }

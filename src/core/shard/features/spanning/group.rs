@@ -19,9 +19,11 @@ use super::driver::SpanningOp;
 use super::evaluation::SHARED_MISSES_MAX;
 use super::fetches::Fetches;
 use super::member::Member;
+use super::run;
 use super::subject::{Subject, overwritten_keys};
 use crate::api::transaction::{Impact, absent_at};
 use crate::api::{Command, Fault, InternalReply, Outcome, Reply, Request, RequestId, Transaction};
+use crate::causality::Entry;
 use crate::hash::{Key, PartitionId};
 use crate::limits::{GROUP_KEYS_MAX, RUN_BYTES_MAX, TURN_STEPS};
 use crate::marks::sometimes;
@@ -29,6 +31,7 @@ use crate::redis::eval::{Access, Keyspace, Stop};
 use crate::redis::transaction::Builder;
 use crate::redis::{Evaluated, Value, receivers};
 use crate::shard::calls::Context;
+use crate::shard::protocol::consensus::reads;
 use crate::shard::protocol::steps::{Action, MemberResult, RequestName, Step, Version, Wanted};
 use crate::shard::protocol::{Origin, Seq};
 
@@ -36,6 +39,8 @@ use crate::shard::protocol::{Origin, Seq};
 pub(crate) struct Group {
     members: Vec<(Member, Verdict)>,
     has_sites: bool,
+    /// Whether the members must keep their order (`run.rs`).
+    is_run: bool,
     /// What the leaders must check and store for the last run.
     conditions: BTreeMap<PartitionId, Conditions>,
 }
@@ -47,7 +52,7 @@ enum Verdict {
     /// The reply that the member gets if the last run commits.
     Ran {
         reply: Box<Reply>,
-        has_written: bool,
+        written: Vec<Key>,
     },
     /// The member's script needs numbers of subscribers, for which this fault asks.
     Uncounted(Fault),
@@ -85,10 +90,20 @@ impl Group {
         }
         let left_ms = members.iter().map(|member| member.left_ms(cx.now.mono)).min().unwrap_or(0);
         let request = Request { left_ms, request_id: None, ..members[0].request.clone() };
+        Self::start(cx, done, request, members, false);
+    }
+
+    pub(super) fn start(
+        cx: &mut Context<'_>,
+        done: Origin,
+        request: Request,
+        members: Vec<Member>,
+        is_run: bool,
+    ) {
         let mut subject = subject_of(cx, &request, &members);
         let members = members.into_iter().map(|member| (member, Verdict::Pending)).collect();
         let has_sites = cx.view.has_sites();
-        subject.group = Some(Self { members, has_sites, conditions: BTreeMap::new() });
+        subject.group = Some(Self { members, has_sites, is_run, conditions: BTreeMap::new() });
         SpanningOp::start(cx, done, request, subject, Vec::new());
     }
 
@@ -130,7 +145,8 @@ impl Group {
                 } else {
                     pass.run(member, keyspace, fetches)
                 };
-                has_ended |= matches!(verdict, Verdict::NextGroup);
+                has_ended |= matches!(verdict, Verdict::NextGroup)
+                    || self.is_run && matches!(verdict, Verdict::Alone | Verdict::Uncounted(_));
             }
         }
         if !pass.missing.is_empty() {
@@ -145,6 +161,10 @@ impl Group {
 
     /// Answers the members, or starts them again, after the group's transaction has ended.
     pub(super) fn finish(self, cx: &mut Context<'_>, done: Origin, outcome: &Reply) {
+        if self.is_run {
+            let reply = self.reply_to_run(cx, outcome);
+            return cx.answer(done, Seq(0), reply);
+        }
         let (mut alone, mut next) = (Vec::new(), Vec::new());
         for (member, verdict) in self.members {
             match (verdict, outcome) {
@@ -161,11 +181,11 @@ impl Group {
                         next.push(member);
                     }
                 }
-                (Verdict::Ran { reply, has_written }, Reply::Evaluated { result, .. }) => {
+                (Verdict::Ran { reply, written }, Reply::Evaluated { result, .. }) => {
                     sometimes!("scripts of several clients shared a commit");
                     sometimes!("a transaction with an id shared a commit", member.id().is_some());
                     // Without a session, an event only marks the reply as that of a write.
-                    let event = result.events.last().copied().filter(|_| has_written);
+                    let event = result.events.last().copied().filter(|_| !written.is_empty());
                     cx.answer(member.origin, Seq(0), with_events(*reply, Vec::from_iter(event)));
                 }
                 (Verdict::Ran { .. }, _) => {
@@ -185,6 +205,22 @@ impl Group {
             member.begin_alone(cx);
         }
         Self::begin(cx, done, next);
+    }
+
+    fn reply_to_run(self, cx: &Context<'_>, outcome: &Reply) -> Reply {
+        let (Some(result), Some(layout)) = (Evaluated::in_reply(outcome), cx.view.layout()) else {
+            return outcome.clone();
+        };
+        // A leader knows one of the request ids, so nothing was applied.
+        let count = if result.value == Value::NullArray { 0 } else { self.members.len() };
+        let results = self.members.into_iter().take(count).map_while(|(_, verdict)| {
+            if let Verdict::Ran { reply, written } = verdict {
+                Some((*reply, written))
+            } else {
+                None
+            }
+        });
+        run::reply(layout, results.collect(), &result.events)
     }
 }
 
@@ -217,9 +253,8 @@ fn subject_of(cx: &mut Context<'_>, request: &Request, members: &[Member]) -> Su
 impl Pass {
     fn run(&mut self, member: &Member, keyspace: &mut Keyspace<'_>, fetches: &Fetches) -> Verdict {
         let has_lost_watch = member.has_lost_watch(keyspace, fetches);
-        let value_bytes_max = member.transaction().map_or(u64::MAX, |own| own.value_bytes_max);
         let mut result = Err(Stop::Cold);
-        let used = keyspace.run_one(value_bytes_max, &mut |keyspace| {
+        let used = keyspace.run_one(member.value_bytes_max(), &mut |keyspace| {
             result = member.run(keyspace, has_lost_watch);
         });
         let published = keyspace.take_published();
@@ -237,6 +272,7 @@ impl Pass {
         for watch in member.watched_absences().filter(|_| !has_lost_watch) {
             self.conditions_in(fetches.partition(&watch.0)).watched.push(watch.clone());
         }
+        member.complete(&mut reply, &used, fetches);
         if let Some(name) = member.name() {
             self.add_result(name, &reply, &used, fetches);
         }
@@ -245,8 +281,13 @@ impl Pass {
             self.reply_bytes += result.value.bytes() + messages.sum::<usize>();
             result.published = published;
         }
-        let has_written = used.iter().any(|(_, access)| *access != Access::Read);
-        Verdict::Ran { reply: Box::new(reply), has_written }
+        self.reply_bytes += reads(&mut reply)
+            .into_iter()
+            .flat_map(|read| &read.siblings)
+            .map(Entry::bytes)
+            .sum::<usize>();
+        let written = used.into_iter().filter(|(_, access)| *access != Access::Read);
+        Verdict::Ran { reply: Box::new(reply), written: written.map(|(key, _)| key).collect() }
     }
 
     fn on_stop(&mut self, stop: Stop, fetches: &Fetches) -> Verdict {

@@ -2,19 +2,25 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
+
 use super::driver::SpanningOp;
 use super::fetches::Fetches;
 use super::subject::{first_key, take_command};
 use crate::api::deadline::Deadline;
 use crate::api::transaction::absent_at;
-use crate::api::{Attempt, Command, Op, Reply, Request, RequestId, Transaction};
-use crate::hash::Key;
+use crate::api::{
+    Attempt, Command, Condition, Fault, Op, Page, Reply, Request, RequestId, Transaction, Written,
+};
+use crate::causality::Dot;
+use crate::hash::{Key, Token};
 use crate::planted::{Bug, planted};
-use crate::redis::eval::{self, Keyspace, Stop, typed};
+use crate::redis::eval::{self, Access, Keyspace, Stop, typed};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
 use crate::shard::consensus::request_name;
 use crate::shard::protocol::Origin;
+use crate::shard::protocol::consensus::reads;
 use crate::shard::protocol::steps::{RequestName, Version};
 use crate::time::Mono;
 
@@ -105,6 +111,15 @@ impl Member {
         let reply = match self.transaction() {
             Some(_) if has_lost_watch => Evaluated::of(Value::NullArray).into_reply(),
             Some(transaction) => Evaluated::of(eval::run(keyspace, transaction)?).into_reply(),
+            None if let Command::Get { key } = &self.command => {
+                Reply::Read(typed::read(keyspace, key)?)
+            }
+            None if let Command::GetMany { keys } = &self.command => {
+                let item = |key: &Key| Ok((key.clone(), Some(typed::read(keyspace, key)?)));
+                let items = keys.iter().map(item).collect::<Result<_, Fault>>()?;
+                Reply::Page(Page { items, next: Token(0) })
+            }
+            None if let Some(key) = self.command.key() => self.run_write(keyspace, key)?,
             None => self.run_batch(keyspace)?,
         };
         if self.id().is_some() {
@@ -114,7 +129,52 @@ impl Member {
         Ok(reply)
     }
 
-    /// Runs the MSET or DEL of a linearizable bucket.
+    pub(super) fn value_bytes_max(&self) -> u64 {
+        if let Command::Append { bytes_max, .. } = self.command {
+            return bytes_max;
+        }
+        self.transaction().map_or(u64::MAX, |own| own.value_bytes_max)
+    }
+
+    /// Adds to a reply what depends on how the keys were `used`.
+    pub(super) fn complete(&self, reply: &mut Reply, used: &[(Key, Access)], fetches: &Fetches) {
+        if let Reply::Written(Written { existed, previous, .. }) = reply
+            && used.iter().all(|(_, access)| *access == Access::Read)
+            && !matches!(self.command, Command::Delete { condition: Condition::Always, .. })
+        {
+            *reply = Reply::Unchanged { existed: *existed, shown: previous.take() };
+        }
+        let Some(session) = &self.request.session else { return };
+        // A session must never see less than it has read here.
+        let dots = |key: &Key| fetches.keys[key].version.iter().copied().filter(|dot| dot.seq > 0);
+        if let Reply::Evaluated { result, .. } = reply {
+            for (key, _) in used {
+                result.events.extend(dots(key).map(|dot| (fetches.partition(key), dot)));
+            }
+        }
+        for (read, key) in reads(reply).into_iter().zip(self.command.keys()) {
+            read.unsettled.join(&session.seen);
+            dots(key).for_each(|dot| read.unsettled.add(dot));
+        }
+    }
+
+    /// Runs a write of one key. Its dot is known only after the commit.
+    fn run_write(&self, keyspace: &mut Keyspace<'_>, key: &Key) -> Result<Reply, Stop> {
+        let is_blind = matches!(self.command, Command::Set { condition: Condition::Always, .. });
+        let existed = !is_blind && keyspace.exists(key);
+        let previous = typed::run(keyspace, &self.command, self.request.previous)?;
+        Ok(Reply::Written(Written {
+            dot: Dot::default(),
+            existed,
+            context: Bytes::new(),
+            acks_home: 0,
+            acks_fallback: 0,
+            siblings: keyspace.exists(key).into(),
+            previous,
+        }))
+    }
+
+    /// Runs an MSET or a DEL.
     fn run_batch(&self, keyspace: &mut Keyspace<'_>) -> Result<Reply, Stop> {
         let count = if let Command::DeleteMany { keys } = &self.command {
             let mut seen = BTreeSet::new();

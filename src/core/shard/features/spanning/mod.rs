@@ -14,6 +14,7 @@
 //! | `commit` | the rounds after the evaluation |
 //! | `subject` | what all attempts share |
 //! | `group`, `member` | several transactions that run as one |
+//! | `run` | the pipelined requests of one connection as such a group |
 //! | `rounds` | sends one step to each of some leaders, and decides how long that may take |
 //! | `fetches` | the keys and pages that an attempt has, and those that it still needs |
 //! | `evaluation` | runs the commands, and divides their effects among the partitions |
@@ -28,6 +29,7 @@ mod fetches;
 mod group;
 mod member;
 mod rounds;
+pub(super) mod run;
 mod scouting;
 mod subject;
 #[cfg(test)]

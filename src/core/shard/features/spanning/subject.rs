@@ -3,7 +3,7 @@
 use super::group::Group;
 use crate::api::size::Size;
 use crate::api::transaction::Transaction;
-use crate::api::{Attempt, Command, Op, Request};
+use crate::api::{Attempt, Command, Condition, Op, Request};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{GROUP_KEYS_MAX, RUN_BYTES_MAX};
 use crate::redis::transaction::{blindly_set_keys, first_named_key};
@@ -165,7 +165,11 @@ pub(super) fn overwritten_keys(cx: &Context<'_>, command: &Command) -> Vec<Key> 
     {
         let names = blindly_set_keys(transaction);
         command.keys().filter(|key| names.binary_search(&key.bytes).is_ok()).cloned().collect()
-    } else if matches!(command, Command::SetMany { .. }) && !cx.partitions.stream.wants_key_events {
+    } else if matches!(
+        command,
+        Command::SetMany { .. } | Command::Set { condition: Condition::Always, .. }
+    ) && !cx.partitions.stream.wants_key_events
+    {
         command.keys().cloned().collect()
     } else {
         Vec::new()

@@ -6,12 +6,17 @@
 //!
 //! A confirmed version is durable on both replicas, so a strict read has nothing to write back. If
 //! such a read finds no version, the contexts are compared instead, as in `ReadOp::is_same`.
+//!
+//! The confirmed reads of one turn show one instant: this replica had all their versions then, and
+//! the other had none that was later. Where the reads of a command cannot share a turn, its first
+//! collect (`wire/call/collect.rs`) takes the local copies without any confirmation.
 
 use std::collections::BTreeMap;
 
 use super::Completed;
+use crate::api::collect::Instant;
 use crate::api::deadline::Deadline;
-use crate::api::{Fault, Request};
+use crate::api::{Collect, Fault, Request};
 use crate::causality::{Dot, Dots, NodeId, NodeTag, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
@@ -25,6 +30,9 @@ use crate::shard::replication::serve::{self, Local};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet};
 use crate::time::Mono;
 
+/// The most replicas of which any one, with the leader of a write, is part of every majority.
+const LOCAL_COPY_REPLICAS_MAX: usize = 3;
+
 /// The shared reads of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct SharedReads {
@@ -33,6 +41,8 @@ pub(crate) struct SharedReads {
     asked: BTreeMap<CallId, Batch>,
     /// The number of shards of the nodes that have answered.
     shards: BTreeMap<NodeTag, u16>,
+    /// Counts the turns that have had shared reads.
+    rounds: u64,
 }
 
 #[derive(Debug)]
@@ -41,6 +51,8 @@ struct Read {
     request: Box<Request>,
     partition: PartitionId,
     deadline: Deadline,
+    /// Set once it has found a version that was surely on a majority by then.
+    instant: Option<Instant>,
 }
 
 /// The reads that one shard of another node is asked to confirm.
@@ -72,12 +84,21 @@ impl SharedReads {
         let origin = Origin::Client(ticket);
         let partition = cx.partition_for(origin, super::key_of(&request))?;
         let replicas = cx.view.replicas(partition);
-        if replicas.len() == 1 || request.context || request.session.is_some() {
+        let is_shared = replicas.len() > 1 && !request.context && request.session.is_none();
+        let takes_local_copy = match request.collect {
+            Collect::No => false,
+            Collect::First => !is_shared || !has_all_keys(cx, replicas.len()),
+            Collect::FirstOfSeveral => true,
+        };
+        if takes_local_copy && show_local_copy(cx, origin, partition, &request) {
+            return Ok(());
+        }
+        if !is_shared {
             let place = KeyPlacement { partition, replica_set: ReplicaSet::new(replicas) };
             return super::begin_at(cx, origin, &place, &request, None);
         }
         let deadline = Deadline::after(cx.now.mono, request.left_ms);
-        self.queued.push(Read { ticket, request, partition, deadline });
+        self.queued.push(Read { ticket, request, partition, deadline, instant: None });
         Ok(())
     }
 
@@ -87,7 +108,9 @@ impl SharedReads {
             return self.queued.pop().map_or((), |read| read.begin_alone(cx, None));
         }
         let (mut batches, count) = (BTreeMap::new(), self.queued.len());
-        for read in self.queued.drain(..) {
+        self.rounds += 1;
+        let instant = Instant::Round { shard: cx.id.0, number: self.rounds };
+        for mut read in self.queued.drain(..) {
             let Some(node) = read.partner(cx) else {
                 read.begin_alone(cx, None);
                 continue;
@@ -97,6 +120,8 @@ impl SharedReads {
                 Local::Answer(ReadAnswer::Object(object), depends_on) if !object.has_parts() => {
                     let shards =
                         self.shards.get(&node.tag()).copied().unwrap_or(cx.partitions.shards());
+                    read.instant = Some(instant)
+                        .filter(|_| is_accepted(cx, read.partition, read.key(), &object));
                     let rank = batches.len() + 1;
                     let (_, reads) = batches
                         .entry((node.tag(), read.partition.0 % shards))
@@ -151,6 +176,7 @@ impl SharedReads {
                     depends_on,
                     context: false,
                     unsettled,
+                    instant: read.instant,
                 }
                 .reply(cx, object);
             } else {
@@ -232,6 +258,56 @@ impl Read {
             cx.fail(origin, fault);
         }
     }
+}
+
+/// Whether this shard can read any keys in one step, and have them confirmed.
+fn has_all_keys(cx: &Context<'_>, replicas: usize) -> bool {
+    cx.partitions.shards() == 1
+        && cx.view.layout().is_some_and(|layout| layout.roles.len() == replicas)
+        && !cx.view.has_evicting_buckets()
+}
+
+/// Whether a local object cannot be a write that this replica has led and no other has accepted.
+#[inline]
+fn is_accepted(cx: &Context<'_>, partition: PartitionId, key: &Key, object: &Object) -> bool {
+    cx.partitions.owned(partition).zip(cx.view.me()).is_some_and(|(owned, me)| {
+        let unsettled = || owned.dot_log.unsettled(key, &PartitionClock::new());
+        !owned.is_unconfirmed(me, object) || unsettled().is_some_and(|events| events.is_empty())
+    })
+}
+
+/// Answers a read of a first collect from this replica alone. Returns whether that was possible.
+fn show_local_copy(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    partition: PartitionId,
+    request: &Request,
+) -> bool {
+    let (key, view) = (super::key_of(request), cx.view);
+    if !(2..=LOCAL_COPY_REPLICAS_MAX).contains(&view.replicas(partition).len())
+        || !view.serves(partition)
+        || view.joint_replicas(partition).is_some()
+        || settled(cx.partitions, partition, key).is_none()
+    {
+        return false;
+    }
+    let full_up_to = super::outline::wanted_bytes(view, request);
+    let Local::Answer(ReadAnswer::Object(object), depends_on) =
+        serve::read_local(cx, partition, key, full_up_to, false)
+    else {
+        return false;
+    };
+    if !is_accepted(cx, partition, key, &object) {
+        return false;
+    }
+    sometimes!("a first collect took the local copy");
+    let deadline = Deadline::after(cx.now.mono, request.left_ms);
+    // If the command fails, its session must forget nothing because of this reply.
+    let unsettled = request.session.as_ref().map(|it| it.seen.clone()).unwrap_or_default();
+    let (context, instant) = (false, None);
+    Completed { origin, key, partition, deadline, depends_on, context, unsettled, instant }
+        .reply(cx, object);
+    true
 }
 
 fn answer(cx: &mut Context<'_>, from: NodeId, call: CallId, keys: &PackedVersions) {

@@ -26,11 +26,12 @@ use super::dedup::late_writes::LATE_MS;
 use super::holds;
 use super::serve::{self, Local, OUTLINE_ONLY, digest};
 use super::write::pre_read::PendingWrite;
+use crate::api::collect::Instant;
 use crate::api::collection::Kind;
 use crate::api::convergent::entries;
 use crate::api::deadline::Deadline;
 use crate::api::shown::shown_at;
-use crate::api::{Fault, Read, Reply, Request, RequestId, Variation};
+use crate::api::{Fault, Observation, Read, Reply, Request, RequestId, Variation};
 use crate::causality::{
     Dots, NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile,
 };
@@ -42,6 +43,7 @@ use crate::shard::calls::{
     CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Remedy,
     Responder, order,
 };
+use crate::shard::protocol::confirm::version_digest;
 use crate::shard::protocol::{Late, Message, Nack, Origin, ReadAnswer, Seq, Witness};
 use crate::shard::replica::{Keys, Partition};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
@@ -106,6 +108,7 @@ struct Completed<'k> {
     /// Whether the client wants the context token.
     context: bool,
     unsettled: PartitionClock,
+    instant: Option<Instant>,
 }
 
 /// What is known about a replica's copy of the key.
@@ -180,12 +183,13 @@ fn begin_avoiding(
             knows_all = true;
         }
         if knows_all {
-            let depends_on = depends_on.max(clocks_at);
-            let unsettled = witness.map(|witness| witness.unsettled).unwrap_or_default();
-            let partition = place.partition;
-            let completed =
-                Completed { origin, key, partition, deadline, depends_on, context, unsettled };
-            completed.show(cx, place, object, pending_write);
+            Completed {
+                depends_on: depends_on.max(clocks_at),
+                unsettled: witness.map(|witness| witness.unsettled).unwrap_or_default(),
+                instant: lone_instant(cx, place),
+                ..Completed::new(origin, key, place.partition, deadline, context)
+            }
+            .show(cx, place, object, pending_write);
             return Ok(());
         }
     }
@@ -600,9 +604,9 @@ impl ReadOp {
     fn show(self, cx: &mut Context<'_>, object: Object) -> Next<Self> {
         let Self { origin, ref key, ref place, depends_on, context, unsettled, .. } = self;
         let deadline = self.replicas.deadline();
-        let partition = place.partition;
+        let (partition, instant) = (place.partition, None);
         let completed =
-            Completed { origin, key, partition, deadline, depends_on, context, unsettled };
+            Completed { origin, key, partition, deadline, depends_on, context, unsettled, instant };
         completed.show(cx, place, object, self.pending_write);
         None
     }
@@ -629,7 +633,20 @@ impl ReadOp {
     }
 }
 
-impl Completed<'_> {
+impl<'k> Completed<'k> {
+    /// A read that depends on no put, and has nothing for a session.
+    #[inline(always)]
+    fn new(
+        origin: Origin,
+        key: &'k Key,
+        partition: PartitionId,
+        deadline: Deadline,
+        context: bool,
+    ) -> Self {
+        let (depends_on, unsettled, instant) = (Seq(0), PartitionClock::new(), None);
+        Self { origin, key, partition, deadline, depends_on, context, unsettled, instant }
+    }
+
     fn show(
         self,
         cx: &mut Context<'_>,
@@ -643,7 +660,9 @@ impl Completed<'_> {
 
     #[inline(always)]
     fn reply(self, cx: &mut Context<'_>, object: Object) {
-        let Self { origin, key, partition, deadline, depends_on, context, unsettled } = self;
+        let Self { origin, key, partition, deadline, depends_on, context, unsettled, instant } =
+            self;
+        let observation = Observation { versions: Some(version_digest(&object)), instant };
         let merge = if object.entries.len() > 1 { cx.view.merge_rule(key) } else { None };
         // A reader that sees a merged value needs the context, so that its write replaces all
         // siblings.
@@ -653,10 +672,16 @@ impl Completed<'_> {
             (Bytes::new(), VersionVector::new())
         };
         let siblings = shown_at(object, cx.now.unix_ms);
-        let read = Read { siblings, context, vector_clock, unsettled, merge };
+        let read = Read { siblings, context, vector_clock, unsettled, merge, observation };
         let reply = Reply::Read(read);
         cx.answer_by(origin, depends_on, reply, deadline, Late::TimedOut);
     }
+}
+
+/// The present instant, if this is the only replica.
+fn lone_instant(cx: &Context<'_>, place: &KeyPlacement) -> Option<Instant> {
+    let instant = Instant::AfterPut { shard: cx.id.0, seq: cx.partitions.newest.0 };
+    (place.replica_set.len() == 1).then_some(instant)
 }
 
 /// Whether a replica counts towards the quorum.

@@ -1,17 +1,14 @@
-//! Chooses which plain requests of a connection go to the log together: those of a command on
-//! several keys, or those of several pipelined commands.
+//! Chooses how the requests of a connection are combined: those of a command on several keys, and
+//! those of several pipelined commands.
 //!
-//! | command | is one request |
-//! | --- | --- |
-//! | `MGET`, `DEL`, `EXISTS`, `TOUCH` | with a primary, or in a linearizable bucket |
-//! | a `MULTI` that reads one partition | always |
-//! | any other read of several keys | there too, and wherever its level asks a majority |
-//!
-//! A convergent bucket has no log.
+//! At `strict`, a command sees its keys at one instant, and commands take effect in the order sent.
+//! So they do at any level in a linearizable bucket. A convergent bucket has no log, and promises
+//! neither. The writes of a key that keeps its siblings are not put into one order.
 
 use crate::api::{Concurrent, Consistency, Mode, Op, Request, Transaction};
 use crate::cluster::{Layout, View};
-use crate::hash::{Key, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId};
+use crate::planted::{Bug, planted};
 use crate::shard::view::{Demand, resolve_level};
 
 /// How a command sees its keys at one instant.
@@ -21,10 +18,63 @@ pub(crate) enum Isolation {
     None,
     /// A MULTI that reads one key needs no log, but its `quorum` becomes `strict`.
     StrictRead,
+    /// The reads stay plain, and are repeated until they show one instant.
+    DoubleCollect,
     /// The reads, or the deletes, become one request.
     OneRequest,
     /// The transaction is sent in place of its reads.
     Transaction,
+}
+
+/// How a pipelined command is ordered with the others of its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// It waits for the earlier commands on its keys.
+    ByKey,
+    /// It waits for all earlier commands. Reads and `SET`s may stay out of the log.
+    Strict,
+    /// It waits for all earlier commands, and every request uses the log.
+    Logged,
+}
+
+/// The order of a command with this first request and these keys.
+#[inline]
+pub(crate) fn plan_order<'a>(
+    request: &Request,
+    mut keys: impl Iterator<Item = &'a Key>,
+    layout: &Layout,
+) -> Order {
+    let Some(bucket) = request.op.bucket() else { return Order::ByKey };
+    let is_inspection =
+        matches!(request.op, Op::Search(_) | Op::Explain { .. } | Op::Conflicts { .. });
+    if layout.is_linearizable(bucket) {
+        Order::Logged
+    } else if is_inspection
+        || !is_strict(request, bucket, layout)
+        || layout.is_convergent(bucket)
+        || bucket.is_internal()
+        || planted(Bug::OrderedOnlyByKey)
+        || planted(Bug::PipelineUnordered)
+    {
+        Order::ByKey
+    } else if layout.mode() == Mode::PrimarySecondary {
+        Order::Logged
+    } else if layout.buckets.policy(bucket).is_some() && keys.any(|key| layout.keeps_losers(key)) {
+        Order::ByKey
+    } else {
+        Order::Strict
+    }
+}
+
+/// Whether the level in effect is `strict`, and no number of replicas weakens it.
+#[inline]
+fn is_strict(request: &Request, bucket: BucketId, layout: &Layout) -> bool {
+    let policy = request.by_policy.then(|| layout.buckets.policy_in_effect(bucket));
+    let (level, numbers) = policy.map_or((request.level, [request.r, request.w]), |policy| {
+        (policy.level, [request.r.or(policy.r), request.w.or(policy.w)])
+    });
+    let is_majority = |number| usize::from(number) > layout.replica_set(PartitionId(0)).len() / 2;
+    level == Consistency::Strict && numbers.into_iter().flatten().all(is_majority)
 }
 
 /// `requests` has one request for each key of a command, and `transaction` is what would run on
@@ -52,7 +102,9 @@ pub(crate) fn plan_isolation(
         request.level == Consistency::One && matches!(request.op, Op::Get { .. })
     };
     if !is_isolated {
-        Isolation::None
+        let is_collected = matches!(requests, [read @ Request { op: Op::Get { .. }, .. }, _, ..]
+            if is_strict(read, first.bucket, layout));
+        if is_collected { Isolation::DoubleCollect } else { Isolation::None }
     } else if spans && transaction.is_some() {
         Isolation::Transaction
     } else if is_multi && requests.len() == 1 {

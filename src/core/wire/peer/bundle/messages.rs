@@ -181,6 +181,7 @@ fn take_task(input: &mut Decoder<'_>) -> Option<Task> {
         scope: None,
         wait: None,
         needs_listing: false,
+        requests: Box::default(),
         is_traced: false,
         receivers: None,
         relocation: None,

@@ -33,6 +33,7 @@ fn transaction(watched: Dot) -> Box<Job> {
         scope: None,
         wait: None,
         needs_listing: false,
+        requests: Box::default(),
         is_traced: false,
         receivers: None,
         relocation: None,

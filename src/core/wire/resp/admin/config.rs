@@ -69,7 +69,7 @@ impl Planner {
     }
 }
 
-pub(super) fn keyspace_events(facts: &Facts<'_>) -> EventFlags {
+pub(in crate::wire) fn keyspace_events(facts: &Facts<'_>) -> EventFlags {
     let of_cluster = facts
         .view
         .layout

@@ -4,6 +4,10 @@
 //! to its shard and brings it back, once its writes are durable. A shard stops at the first key
 //! that it declines, and the commands that are left over become ordinary calls.
 //!
+//! At `strict` the commands must keep their order on all keys. So `SET`s are not split, and the
+//! parts of reads make a second trip, on which each shard drops what may have changed since the
+//! first. The rest is the state at one instant between the trips.
+//!
 //! Invariant: a connection has no call and decodes nothing while its parts are away. All commands
 //! on a key are in one part, so they keep their order.
 
@@ -12,11 +16,11 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use super::direct::{COMMANDS_MAX, REPLY_BYTES_MAX, ROWS, Sets, next_command};
-use crate::api::{Fault, Reply, Role};
+use crate::api::{Consistency, Fault, Reply, Role};
 use crate::causality::Entry;
 use crate::hash::{BucketId, Key, Token, slot};
 use crate::marks::sometimes;
-use crate::shard::{Direct, ShardId};
+use crate::shard::{Direct, Seq, ShardId};
 use crate::time::{Mono, Now};
 use crate::wire::diagnostics::{Timeline, Work};
 use crate::wire::resp::writer::Writer;
@@ -50,6 +54,17 @@ pub struct Part {
     fault: Option<Box<Fault>>,
     /// What the first keys hold.
     found: Vec<Option<Entry>>,
+    trip: Trip,
+    /// If there are two trips: the newest put in the partition of each key that was found.
+    puts: Vec<Option<Seq>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Trip {
+    #[default]
+    Only,
+    First,
+    Second,
 }
 
 /// The commands of a connection whose parts are away.
@@ -102,6 +117,13 @@ impl Part {
     /// [`Direct::acknowledge`] before it goes back.
     pub fn run(&mut self, shard: &mut dyn Direct, now: Now) -> bool {
         if shard.epoch() != Some(self.epoch) || !shard.admits(now, self.bucket) {
+            self.found.clear();
+            return false;
+        }
+        if self.trip == Trip::Second {
+            let seen = self.keys.iter().zip(&self.puts);
+            self.found
+                .truncate(seen.take_while(|(key, put)| shard.newest_put(key) == **put).count());
             return false;
         }
         if self.writes.is_empty() {
@@ -125,6 +147,9 @@ impl Part {
                 break;
             }
             self.found.push(entry);
+            if self.trip == Trip::First {
+                self.puts.push(shard.newest_put(key));
+            }
         }
     }
 
@@ -218,10 +243,11 @@ impl Connection {
         let (is_read, bucket, now) = (values.is_empty(), self.session.bucket, facts.now.mono);
         // Commands behind SETs would wait for an fsync that they can otherwise share. Single SETs
         // form larger groups for the disk when a turn hands them off.
+        let is_strict = self.session.level.is_none_or(|level| level == Consistency::Strict);
         let is_worthwhile = if is_read {
             length == buffer.len() || names.len() >= LEADING_KEYS_MIN
         } else {
-            length == buffer.len() && names.len() > 1
+            length == buffer.len() && names.len() > 1 && !is_strict
         };
         let all = || names.iter().filter_map(|name| buffer.get(name.clone()));
         let is_elsewhere = |name: &[u8]| {
@@ -246,20 +272,15 @@ impl Connection {
             let shard = ShardId(key.token.partition(layout.partitions).0 % facts.shards);
             let index = parts.iter().position(|part| part.shard == shard).unwrap_or(parts.len());
             if index == parts.len() {
-                let (epoch, keys) = (layout.epoch, Vec::with_capacity(room));
-                let found = Vec::with_capacity(if is_read { room } else { 0 });
-                let writes = Vec::with_capacity(if is_read { 0 } else { room });
-                let (applied, fault) = (0, None);
                 parts.push(Part {
                     shard,
                     index,
-                    epoch,
+                    epoch: layout.epoch,
                     bucket,
-                    keys,
-                    writes,
-                    applied,
-                    fault,
-                    found,
+                    keys: Vec::with_capacity(room),
+                    writes: Vec::with_capacity(if is_read { 0 } else { room }),
+                    found: Vec::with_capacity(if is_read { room } else { 0 }),
+                    ..Part::default()
                 });
             }
             let part = parts.get_mut(index).expect("it was found or added");
@@ -268,6 +289,11 @@ impl Connection {
             }
             places.push((index, part.keys.len()));
             part.keys.push(key);
+        }
+        if is_strict && parts.len() > 1 {
+            for part in &mut parts {
+                (part.trip, part.puts) = (Trip::First, Vec::with_capacity(part.keys.len()));
+            }
         }
         let (missing, back) = (parts.len(), parts.iter().map(|_| Part::default()).collect());
         self.split =
@@ -293,13 +319,21 @@ impl Connection {
         self.split.as_ref().map_or(0, |it| 2 * it.frames.len() + KEY_BYTES * it.places.len())
     }
 
-    /// Takes back one of its parts. Returns whether that was the last.
-    pub fn on_part(&mut self, part: Part) -> bool {
+    /// Takes back one of its parts. After the last it returns those that must make another trip.
+    /// If there are none, the connection can go on.
+    pub fn on_part(&mut self, part: Part) -> Option<Vec<Part>> {
         let split = self.split.as_mut().expect("a part returns to its own connection");
         let place = split.parts.get_mut(part.index).expect("every part has a place");
         *place = part;
         split.missing -= 1;
-        split.missing == 0
+        if split.missing > 0 {
+            return None;
+        }
+        let unchecked = split.parts.iter_mut().filter(|part| part.trip == Trip::First);
+        let again = unchecked.map(|part| Part { trip: Trip::Second, ..std::mem::take(part) });
+        let again: Vec<Part> = again.collect();
+        split.missing = again.len();
+        Some(again)
     }
 
     /// Ends the split if all parts are back. Returns the number of reads that it has answered, and

@@ -130,7 +130,7 @@ impl Reading {
         let unsettled = std::mem::take(&mut found.seen);
         let siblings =
             if is_split { Vec::from_iter(self.entry(found)?) } else { shown(&found.head) };
-        let read = Read { siblings, context, vector_clock, unsettled, merge: None };
+        let read = Read { context, vector_clock, unsettled, ..Read::of(siblings, None) };
         Ok(match part_cursor {
             Some(next) => Reply::Part { read: Box::new(read), next },
             None => Reply::Read(read),
