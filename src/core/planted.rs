@@ -138,20 +138,8 @@ bugs! {
     PromiseNotDurable = "promise-not-durable",
     /// The parts of a cross-shard batch are logged as they arrive, not in one commit group. B1.
     BulkHalfApplied = "bulk-half-applied",
-    /// No node replays a batch whose coordinator died, so only some replica sets get their part.
-    /// B1.
-    BatchLeftHalf = "batch-left-half",
-    /// The batch log is deleted when the parts are sent, instead of when they are written. B1.
-    BatchLogForgotten = "batch-log-forgotten",
-    /// A batch proceeds when only one node may have its batch log. Recovery hears from the other
-    /// nodes that it is done, and deletes the log with half of the batch unwritten. B1.
-    BatchLogOfOne = "batch-log-of-one",
-    /// A part of a logged batch is refused if another request used its id, although the other parts
-    /// are written. B1.
-    OwedPartRefused = "owed-part-refused",
-    /// A replica remembers only the first of two requests with one id, so a logged batch's part
-    /// with a reused id is applied every time it arrives. A1, T1.
-    OwedPartForgotten = "owed-part-forgotten",
+    /// At `strict`, `MSET` stays a plain batch and `DEL` deletes its keys one by one. SP1.
+    StrictWritesNotIsolated = "strict-writes-not-isolated",
     /// A commit group is reported durable when it is written, before the fsync. W1, D1.
     AckBeforeSync = "ack-before-sync",
     /// A failed fsync is retried and its success trusted, although the pages were dropped. W1.
@@ -342,8 +330,6 @@ bugs! {
     CorruptNodeBootstraps = "corrupt-node-bootstraps",
     /// A key that is corrupt on every replica is repaired as absent. W7.
     LostKeyRepairedAsAbsent = "lost-key-repaired-as-absent",
-    /// A batch that is logged because its only leader is silent sends its log to that leader. V5.
-    BatchLogAtSickLeader = "batch-log-at-sick-leader",
     /// Recovery skips the votes that share a record. L1.
     SharedVotesNotRecovered = "shared-votes-not-recovered",
     /// A large value is freed with its vote, although the applied write refers to it. W2.
@@ -370,8 +356,6 @@ bugs! {
     PreReadLeavesSite = "pre-read-leaves-site",
     /// DEL and EXPIRE at `local` go through the log, which needs the other sites. V3.
     LocalDeleteUsesLog = "local-delete-uses-log",
-    /// A site replays another site's batch without asking whether it was completed.
-    BatchReplayedAbroad = "batch-replayed-abroad",
     /// The leader of a log reads a majority that misses the coordinator's site. L1.
     LogReadSkipsSite = "log-read-skips-site",
     /// The leader of a log replies before the coordinator's site has applied the write. L1.

@@ -153,11 +153,6 @@ impl Worker {
         self.store.observed.as_mut().map(std::mem::take).unwrap_or_default().into_iter()
     }
 
-    /// Logged batches that are not known to be done.
-    pub fn logged_batches(&self) -> usize {
-        self.shard.logged_batches()
-    }
-
     /// The blocked clients that wait for a wake-up.
     pub fn sleeping_clients(&self) -> usize {
         self.shard.sleeping_clients()

@@ -304,14 +304,19 @@ fn a_batch_is_written_whole_or_refused_with_nothing_applied() {
     let output = cli_with_input(&["bulk", "-", "--addr", &addr], tagged.as_bytes());
     assert!(output.status.success(), "{}", printed(&output));
     let wide: String = (0..50).map(|number| line(&format!("wide{number}"))).collect();
-    let bulk = ["bulk", "-", "--addr", &addr];
+    let output = cli_with_input(&["bulk", "-", "--addr", &addr, "--isolated"], wide.as_bytes());
+    assert!(printed(&output).contains("50 keys written atomically"), "{}", printed(&output));
+    let create = json!({"cmd": "BUCKET_CREATE", "bucket": "merged", "convergent": true});
+    assert_eq!(nodes[0].json().call(&create)["ok"], true);
+    let count = json!({"cmd": "COUNT", "bucket": "merged", "timeout_ms": 20_000});
+    let bulk = ["bulk", "-", "--addr", &addr, "--bucket", "merged"];
     let output = cli_with_input(&[&bulk[..], &["--isolated"]].concat(), wide.as_bytes());
     assert_eq!(output.status.code(), Some(1), "{}", printed(&output));
     assert!(printed(&output).contains("tag"), "it says what to do: {}", printed(&output));
-    assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"], 2);
+    assert_eq!(nodes[0].json().call(&count)["count"], 0);
     let output = cli_with_input(&bulk, wide.as_bytes());
     assert!(printed(&output).contains("old and new values"), "{}", printed(&output));
-    assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"], 52);
+    assert_eq!(nodes[0].json().call(&count)["count"], 50);
 }
 
 #[test]

@@ -311,7 +311,7 @@ fn a_write_without_a_context_replaces_what_another_client_wrote_since_the_read()
 }
 
 #[test]
-fn a_batch_over_several_groups_is_whole_but_not_isolated_and_one_tag_makes_it_one_group() {
+fn a_batch_over_several_groups_is_isolated_at_every_level() {
     if skip_if_small() {
         return;
     }
@@ -320,30 +320,14 @@ fn a_batch_over_several_groups_is_whole_but_not_isolated_and_one_tag_makes_it_on
     let items = |prefix: &str| -> Vec<JsonValue> {
         (0..50).map(|number| json!({"key": format!("{prefix}{number}"), "value": "v"})).collect()
     };
-    let wide = items("wide");
-    let strict = json!({"cmd": "BULK_SET", "items": wide, "require": "isolated"});
-    let reply = client.call(&strict);
-    assert_eq!(reply["code"], "not_one_group", "{reply}");
-    assert_eq!(reply["outcome"], "refused", "{reply}");
-    assert_eq!(
-        client.call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"],
-        0,
-        "nothing was applied"
-    );
-    let reply = client.call(&json!({"cmd": "BULK_SET", "items": wide}));
-    assert_eq!(reply["count"], 50, "{reply}");
-    assert_eq!(reply["isolated"], false, "{reply}");
-    for node in &nodes {
-        let name = format!("{{{}}}:", node.name);
-        let reply = node.json().call(&json!({"cmd": "BULK_SET", "items": items(&name)}));
-        assert_eq!(reply["count"], 50, "{reply}");
-        assert_eq!(reply.get("isolated"), None, "{reply}");
+    for level in ["one", "quorum", "strict"] {
+        let items = items(level);
+        let batch =
+            json!({"cmd": "BULK_SET", "items": items, "level": level, "timeout_ms": 15_000});
+        let reply = client.call(&batch);
+        assert_eq!((&reply["count"], reply.get("isolated")), (&json!(50), None), "{reply}");
     }
-    assert_eq!(
-        client.call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"],
-        300,
-        "logs do not count"
-    );
+    assert_eq!(client.call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"], 150);
 }
 
 #[test]

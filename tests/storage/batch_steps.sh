@@ -1,17 +1,16 @@
 #!/usr/bin/env bash
-# Kills the coordinator of a logged batch with kill -9 at each step, on five nodes. A step is a
+# Kills the coordinator of a batch with kill -9 at each step, on five nodes. A step is a
 # send, a log write or an fsync; strace kills the process before the first, then the second, and so
 # on, until the batch succeeds. Every round uses the same data and request. The batch must end
-# complete or absent (time limit: 15 s), and complete if it was acknowledged.
+# complete or absent, and complete if it was acknowledged.
 #
 # The small form kills at fsyncs, and the coordinator stays away. At full size it also restarts, and
-# the kills must cover every stage from nothing logged to acknowledged. That takes several minutes.
+# the kills must cover every stage from nothing written to acknowledged. That takes several minutes.
 set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 need strace strace
 need redis-cli redis-tools
 
-finish_seconds=15
 options=(--shards 1 --segment-bytes $((1 << 20)))
 mapfile -t keys < <(seq -f 'key-%g' 12)
 declare -A seen=()
@@ -22,30 +21,17 @@ bulk() { # bulk VALUE REQUEST-ID: through the coordinator
     ask "${ports[0]}" "{\"cmd\":\"BULK_SET\",\"request_id\":\"$2\",\"items\":[${items%,}]}" 2>&1
 }
 
-look() { # sets `shown` to none, half or all, by what another node reads of the new values
+look() { # sets `shown` to none or all, by what another node reads of the new values
     local values
+    # The keys stay locked until other nodes have settled the transaction.
+    eventually redis-cli -e -p "${ports[1]}" MGET "${keys[@]}" >/dev/null
     values=$(redis-cli -p "${ports[1]}" MGET "${keys[@]}" | sort -u | xargs)
     case $values in
         old) shown=none ;;
-        "new old") shown=half ;;
+        "new old") fail "$round: half a batch is read" ;;
         new) shown=all ;;
         *) fail "$round: acknowledged values are not read: $values" ;;
     esac
-}
-
-settle() { # settle SINCE-US: sets `shown` to what the batch has come to
-    local end=$(($1 + finish_seconds * 1000000))
-    look
-    while [ "$shown" != all ] && [ "${EPOCHREALTIME/./}" -lt $((end - 500000)) ]; do
-        sleep 0.2
-        look
-    done
-    end=$(($1 + $(time_limit "$finish_seconds") * 1000000))
-    while [ "$shown" = half ]; do
-        [ "${EPOCHREALTIME/./}" -lt "$end" ] || fail "$round: half a batch remains"
-        sleep 0.2
-        look
-    done
 }
 
 # Sets `is_through` where the batch was over before the coordinator came to that call.
@@ -56,7 +42,7 @@ play() { # play away|back THREAD CALL COUNT
     wait_connected
     # What replicas say to one another after a start is no step of the batch.
     sleep 1.5
-    local thread since reply at_once
+    local thread reply at_once
     thread=$(basename "$(dirname "$(grep -lx "$2" "/proc/${pids[n1]}"/task/*/comm)")")
     strace -qq -o "$work/trace" -p "$thread" -e trace="$3" -e inject="$3:signal=KILL:when=$4" &
     pids[strace]=$!
@@ -64,7 +50,6 @@ play() { # play away|back THREAD CALL COUNT
         kill -0 "${pids[strace]}" || fail "strace may not attach to a process here"
         sleep 0.01
     done
-    since=${EPOCHREALTIME/./}
     reply=$(bulk new 0000000000000000000000000000beef)
     [ -z "$reply" ] || is_through=yes
     [[ -z $reply || $reply == *'"ok":true'* ]] || fail "$round: $reply"
@@ -76,7 +61,7 @@ play() { # play away|back THREAD CALL COUNT
     at_once=$shown
     [[ -z $reply || $shown == all ]] || fail "$round: acknowledged, and $shown of it is there"
     [ "$1" = away ] || restart_node 0 "${options[@]}"
-    settle "$since"
+    look
     [[ $at_once == none || $shown == all ]] || fail "$round: what was read is gone"
     local story="$at_once, then $shown${reply:+, acknowledged}"
     seen[$story]=$((${seen[$story]:-0} + 1))
@@ -86,19 +71,18 @@ play() { # play away|back THREAD CALL COUNT
 
 data=$work/data
 start_ring 5 "${options[@]}"
-# While the ring is smaller, one node may hold all keys, and the batch then needs no log.
 "$PEERAGE" cluster wait --nodes 5 --timeout 120 --addr "127.0.0.1:${ports[0]}" >/dev/null
 reply=$(bulk old 0000000000000000000000000000cafe)
-[[ $reply == *'"isolated":false'* ]] || fail "the batch is not a logged one: $reply"
+[[ $reply == *'"ok":true'* ]] || fail "the first batch failed: $reply"
 eventually replicas_are_equal
-sleep 2 # for the nodes to drop their log of that batch
+sleep 2 # for the nodes to forget that transaction
 kill_all
 mv "$data" "$work/before"
 
 steps=("log fdatasync") stories=("all, then all, acknowledged")
 if [ "${PEERAGE_FULL:-}" = 1 ]; then
     steps+=("shard-0 writev" "shard-0 sendto" "log pwritev")
-    stories+=("none, then none" "none, then all" "half, then all" "all, then all")
+    stories+=("none, then none" "all, then all")
 fi
 for fate in $(size away "away back"); do
     for step in "${steps[@]}"; do

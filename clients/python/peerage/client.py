@@ -217,13 +217,13 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
     ) -> bool:
         """Stores all items or none, and returns True.
 
-        Where the cluster has more nodes than a key has replicas, readers may for a moment see some
-        of the keys new and others old, unless all of them have one ``{tag}``.
+        In a convergent bucket, keys that share no replica are written in parts instead. Keys with
+        one ``{tag}`` always share their replicas.
 
         :param items: (key, value) tuples, dicts with "key" and "value", or one dict of all. A tuple
             may have a third part, and a dict a "ttl": when this value ends.
         :param ttl: of all that say nothing themselves, as for :meth:`set`.
-        :param isolated: True = refuse, with nothing applied, what readers could see in parts.
+        :param isolated: True = refuse, with nothing applied, what would be written in parts.
         """
         encoded = [_item(item) for item in (items.items() if isinstance(items, Mapping) else items)]
         require = "isolated" if isolated else None

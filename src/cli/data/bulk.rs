@@ -28,11 +28,11 @@ Examples:
   peerage bulk transfer.jsonl
   printf '{\"key\":\"{eve}a\",\"value\":7}\\n{\"key\":\"{eve}b\",\"value\":3}\\n' | peerage bulk -
 
-A batch can have at most 10,000 keys and 16 MiB, with no duplicate keys. If its keys belong to
-different replica sets, a reader may briefly see a mix of old and new values; --isolated refuses
-such a batch. Keys with the same {tag} in braces share a partition, which avoids this.
+A batch can have at most 10,000 keys and 16 MiB, with no duplicate keys. In a convergent bucket,
+keys that share no replica are written in parts, and a failure can leave some unwritten; --isolated
+refuses such a batch. Keys with the same {tag} in braces share a partition, which avoids this.
 For more data, or if you do not need atomicity, use `peerage import`.
-Exit codes: 1 nothing was applied, 3 outcome unknown (a batch is never partly applied).")]
+Exit codes: 1 nothing was applied, 3 outcome unknown.")]
 pub(crate) struct Bulk {
     /// JSON lines to write; - reads stdin
     file: String,
@@ -68,10 +68,7 @@ impl Bulk {
         let mut out = io::stdout().lock();
         let Some(format) = self.client.output else {
             let how = match answer.raw("isolated") {
-                Some(_) => {
-                    "atomically, but not in isolation: a reader may briefly have seen old and new \
-                     values"
-                }
+                Some(_) => "in parts: a reader may briefly have seen old and new values",
                 None => "atomically",
             };
             return writeln!(out, "{} written {how}", counted(count, "key"))

@@ -21,8 +21,7 @@ use crate::limits::{
 };
 use crate::time::Mono;
 
-/// The round trips that a default timeout allows. A transaction that deletes across partitions
-/// takes up to nine: a read, the write of its batch log, six for the delete, and the log's removal.
+/// The round trips that a default timeout allows. A delete through the log alone takes up to six.
 const TIMEOUT_ROUND_TRIPS: u64 = 10;
 
 /// The instant by which a request, or one of its stages, must be answered.

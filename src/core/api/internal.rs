@@ -25,8 +25,8 @@ pub enum InternalReply {
         written: Written,
         block: Box<BlockWritten>,
     },
-    /// Whether a replica has applied an earlier attempt of a MULTI as a batch. This reply never
-    /// leaves its shard.
+    /// Whether a replica has applied an earlier attempt as a plain batch. This reply never leaves
+    /// its shard.
     EarlierBatch {
         is_applied: bool,
     },

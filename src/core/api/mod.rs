@@ -195,16 +195,14 @@ pub enum WriteContext {
 /// The origin of a batch and its isolation requirement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchKind {
-    /// A client batch. If no node replicates all its keys, it uses a batch log and is not isolated.
+    /// A client's batch.
     #[default]
     Any,
-    /// A client batch that must be isolated, or else fails with `not_one_group`.
+    /// A client's batch that fails with `not_one_group` if it could only be written in parts.
     Isolated,
-    /// One replica group's part of a logged batch, sent by the batch's coordinator.
-    Part,
-    /// Part of a logged batch that another node replays for a failed coordinator. The batch was
-    /// logged at this time; newer values are not replaced.
-    Finish(Hlc),
+    /// The batch of a batch log, which an earlier release wrote at this time. Newer values are not
+    /// replaced.
+    Replay(Hlc),
 }
 
 /// The parameters for one page of a scan.
@@ -465,16 +463,6 @@ impl Item {
     /// Bytes of key and value.
     pub fn bytes(&self) -> usize {
         self.key.bytes.len() + self.value.len()
-    }
-}
-
-impl BatchKind {
-    /// Whether this is part of a logged batch, which must eventually be applied.
-    pub fn is_owed(self) -> bool {
-        match self {
-            Self::Any | Self::Isolated => false,
-            Self::Part | Self::Finish(_) => true,
-        }
     }
 }
 

@@ -132,9 +132,9 @@ impl Attempts {
                 io.truth.history.told(id, fate, io.env.now_us, false);
             }
         }
-        // A batch stays undecided while its batch log exists, so reuse its id more often.
-        let is_logged = matches!(kind, Kind::Bulk { .. }) && fate != Fate::Acknowledged;
-        let share = if is_logged { 2 } else { 5 };
+        // A batch without an acknowledgement may be half way through, so reuse its id more often.
+        let is_open_batch = matches!(kind, Kind::Bulk { .. }) && fate != Fate::Acknowledged;
+        let share = if is_open_batch { 2 } else { 5 };
         if self.mark.is_multiple_of(share) {
             return self.reuse(io, client);
         }

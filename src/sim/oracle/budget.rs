@@ -12,9 +12,9 @@
 //!
 //! Source of the rule: the fault atlas of Alagappan et al., "Protocol-Aware Recovery", FAST 2018.
 //!
-//! Corruption also never erases a batch log or a vote of a partition's log without trace; a lone
-//! replica's writes through the log are its votes. It also spares the record just before a torn
-//! group, which recovery could not tell from the tear.
+//! Corruption also never erases a vote of a partition's log without trace; a lone replica's writes
+//! through the log are its votes. It also spares the record just before a torn group, which
+//! recovery could not tell from the tear.
 //!
 //! The last phase of a run (`workloads/data_loss/`) has no budget.
 

@@ -140,7 +140,7 @@ fn check_final_state(world: &mut World, healed_us: u64) {
         return world.truth.violate("V1 a healed cluster is live", world.hosts.states());
     }
     converged::await_expected_convergence(world, healed_us);
-    run::await_batches_and_hints(world);
+    run::await_requests_and_hints(world);
     converged::await_rebuilds(world);
     converged::await_convergence(world);
     intents::await_resolution(world);

@@ -11,7 +11,6 @@ use crate::trace::excuses::Harm;
 
 /// How the invariants about progress begin. Any other counts as one of safety.
 const OF_PROGRESS: &[&str] = &[
-    "B1 a logged batch completes",
     "C1 replicas converge without reads",
     "C2",
     "C4",

@@ -40,8 +40,6 @@ use crate::workloads::{
 use crate::world::faults::Planner;
 use crate::world::{POLL_US, SETTLING_US, World};
 
-/// Time limit for other nodes to complete the logged batches of failed coordinators.
-const FINISHING_US: u64 = 60_000_000;
 /// Time limit for hinted handoff after the last fault.
 const HANDOFF_US: u64 = 30_000_000;
 /// Longer than any request may take.
@@ -275,7 +273,7 @@ fn check_final_state(world: &mut World) {
     }
     both_sides::check_split(world);
     sites::check_cut_off_sites(world);
-    await_batches_and_hints(world);
+    await_requests_and_hints(world);
     converged::await_rebuilds(world);
     rollbacks::check_reports(&mut world.env, &mut world.truth);
     conversions::await_end(world);
@@ -328,16 +326,10 @@ fn check_final_state(world: &mut World) {
     contents::check_repair(world);
 }
 
-/// Waits until no request, logged batch or hint is under way.
-pub(crate) fn await_batches_and_hints(world: &mut World) {
+/// Waits until no request or hint is under way.
+pub(crate) fn await_requests_and_hints(world: &mut World) {
     // Requests whose clients have given up may still execute until their deadline.
     world.run_until(world.env.now_us + STRAGGLERS_US);
-    let logs = |it: &World| it.hosts.processes().map(Process::logged_batches).sum::<usize>();
-    if !world.wait_long(FINISHING_US, |world| logs(world) == 0) {
-        let text =
-            format!("batch logs were not cleared ({} left): {}", logs(world), world.hosts.states());
-        world.truth.violate("B1 a logged batch completes", text);
-    }
     let hints = |it: &World| it.hosts.processes().map(Process::hints).sum::<u64>();
     if !world.wait_long(HANDOFF_US, |world| hints(world) == 0) {
         let text =

@@ -536,7 +536,7 @@ impl Options {
         }
     }
 
-    /// Most disks are full and slow while batches are logged, so few nodes hold each batch log.
+    /// Most disks are full and slow while batches are written, so few nodes hold each of them.
     fn with_batches_on_full_disks(self) -> Self {
         Self {
             segment_bytes: 16 * 1024,

@@ -116,8 +116,7 @@ pub(crate) fn lock(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
     ledger.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Deadline for other nodes to complete the batch of a failed coordinator. They need up to 15 s,
-/// which the unit tests of logged batches check in virtual time.
+/// Deadline for other nodes to settle the batch of a failed coordinator.
 pub(crate) const FINISHED_WITHIN: Duration = Duration::from_secs(45);
 
 /// Reads everything back through `node` and returns the violations. Each value read becomes the new

@@ -184,8 +184,8 @@ impl Op {
 /// The fingerprint bit that is set if the request may have several keys.
 pub const SEVERAL_KEYS: u64 = 1;
 
-/// The fingerprint of one batch item. It excludes the expiry, because a batch that is written in
-/// parts expresses the expiry differently from its client.
+/// The fingerprint of one batch item. It excludes the expiry, because a batch log expresses the
+/// expiry differently from its client.
 pub fn print_of_part(key: &Key, value: &[u8]) -> u64 {
     let mut print = Fingerprint::default();
     add(&mut print, key, value);

@@ -166,7 +166,9 @@ impl Context<'_> {
             | Op::Scan(_)
             | Op::Count { .. }
             | Op::Conflicts { .. }
-            | Op::Search(_) => self.plan_internal(at_one) == Path::Plain,
+            | Op::Search(_) => {
+                matches!(self.plan_internal(at_one), Path::Plain | Path::PlainOrTransaction)
+            }
         };
         is_plain
             && number.is_none()

@@ -27,15 +27,15 @@ use crate::shard::protocol::consensus::Envelope;
 use crate::shard::protocol::{CallId, Input, Message, Nack, Relay, Ticket};
 use crate::shard::replica::Forwards;
 use crate::shard::replication::batch::locks::Address;
-use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
+use crate::shard::replication::batch::replay;
 use crate::shard::replication::content_check::compare;
 use crate::shard::replication::convergent::chunks::serving;
 use crate::shard::replication::dedup::{old_ids, outcome};
 use crate::shard::replication::read::count;
 use crate::shard::replication::ring::fence;
 use crate::shard::replication::{
-    AntiEntropy, BatchLocks, BatchLogs, ContentCheck, Hints, Ownership, Pages, Ring, SharedReads,
-    Sweeper, batch, expiry, holds, ownership, relay, serve,
+    AntiEntropy, BatchLocks, ContentCheck, Hints, Ownership, Pages, Ring, SharedReads, Sweeper,
+    batch, expiry, holds, ownership, relay, serve,
 };
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
@@ -46,7 +46,6 @@ pub(crate) struct Features {
     pub(crate) disk_queue: DiskQueue,
     pub(crate) forwards: Forwards,
     pub(crate) locks: BatchLocks,
-    pub(crate) batch_logs: BatchLogs,
     pub(crate) pages: Pages,
     pub(crate) reads: SharedReads,
     pub(crate) anti_entropy: AntiEntropy,
@@ -229,7 +228,6 @@ impl Features {
         }
         self.reads.review(cx);
         self.bootstrap.on_timer(cx);
-        self.batch_logs.on_timer(cx);
         expiry::on_timer(cx);
         self.sweeper.on_timer(cx);
         self.observers.with(cx, |cx, observers| {
@@ -433,8 +431,7 @@ impl Features {
         let is_idle = cx.submitted.is_empty()
             && cx.queues.freed.is_empty()
             && !cx.loopback.has_pending()
-            && cx.available.retries.is_empty()
-            && !cx.partitions.has_batch_logs();
+            && cx.available.retries.is_empty();
         if !is_idle {
             self.drain_loopback(cx);
         }
@@ -454,7 +451,6 @@ impl Features {
                 break;
             }
         }
-        self.batch_logs.update(cx);
     }
 
     /// Reruns a token's waiting inputs in order, until one blocks it again.
@@ -524,9 +520,7 @@ impl Features {
         self.ownership.report_rebuilt(cx);
         cx.repairs.wake(cx.now.mono);
         if !is_checking_rollback {
-            for id in std::mem::take(&mut self.ownership.unrecovered) {
-                LogRecoveryOp::begin(cx, id);
-            }
+            replay::on_view(cx);
             self.hints.recover(cx);
             self.flushes.delete_recovered(cx);
         }

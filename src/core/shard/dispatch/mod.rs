@@ -47,8 +47,8 @@ use crate::shard::replica::{
 use crate::shard::replication::anti_entropy::{Divergence, SyncConfig};
 use crate::shard::replication::hints::{HintBytes, HintsHeld};
 use crate::shard::replication::{
-    AntiEntropy, BatchLocks, BatchLogs, ContentCheck, Hints, Ownership, Pages, Rebuilds, Ring,
-    SharedReads, SiteLags, Sweeper,
+    AntiEntropy, BatchLocks, ContentCheck, Hints, Ownership, Pages, Rebuilds, Ring, SharedReads,
+    SiteLags, Sweeper,
 };
 use crate::shard::view::ShardView;
 use crate::time::{ClockCheck, ClockRange, Mono, Now, earliest};
@@ -130,7 +130,6 @@ impl Shard {
             disk_queue: DiskQueue::default(),
             forwards: Forwards::default(),
             locks: BatchLocks::default(),
-            batch_logs: BatchLogs::default(),
             pages: Pages::default(),
             reads: SharedReads::default(),
             anti_entropy: AntiEntropy::new(sync),
@@ -222,7 +221,6 @@ impl Shard {
             self.shared.queues.unaccepted.deadline(),
             self.shared.held.deadline,
             self.features.disk_queue.deadline(),
-            self.features.batch_logs.deadline(),
             self.shared.partitions.expiring.deadline(),
             self.features.observers.notifier.deadline(),
             self.shared.repairs.deadline(),
@@ -272,11 +270,6 @@ impl Shard {
     /// The shard's counters since startup.
     pub fn counters(&self) -> Counters {
         self.shared.counters
-    }
-
-    /// Number of batch logs on this shard, for batches in progress or awaiting replay.
-    pub fn logged_batches(&self) -> usize {
-        self.features.batch_logs.len()
     }
 
     /// This shard's counts of transactions across partitions since startup.

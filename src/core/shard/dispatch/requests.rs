@@ -88,6 +88,9 @@ impl Features {
                 self.redis.span(cx, Origin::Client(ticket), *request, Vec::new());
                 Ok(())
             }
+            path @ (Path::PlainOrTransaction | Path::TransactionUnlessPlain) => {
+                self.redis.begin_batch(cx, Origin::Client(ticket), *request, path)
+            }
             Path::ChangeFeed => self.observers.with(cx, |cx, observers| {
                 let changes = Changes::of(&request.op).expect("the plan matched it").clone();
                 ChangesOp::begin(cx, &mut observers.journal, ticket, changes, request.left_ms)
@@ -170,7 +173,7 @@ impl Features {
         } else if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
             let shard = (&mut self.consensus, &self.evictor, redis.shards);
             let mut sums = census::answer(cx, shard, bucket, epoch);
-            conversion::amend_census(cx, &self.batch_logs, &self.hints, bucket, &mut sums);
+            conversion::amend_census(cx, &self.hints, bucket, &mut sums);
             BroadcastOp::begin_with_sums(cx, redis, origin, broadcast, left_ms, sums)
         } else {
             BroadcastOp::begin(cx, redis, origin, broadcast, left_ms)

@@ -11,7 +11,7 @@ use crate::shard::features::flush::UnfinishedFlushes;
 use crate::shard::features::{IndexFeed, Journal, Redis};
 use crate::shard::protocol::{CallId, Message, Seq};
 use crate::shard::replication::dedup::old_ids;
-use crate::shard::replication::{AntiEntropy, BatchLogs, ContentCheck, Hints};
+use crate::shard::replication::{AntiEntropy, ContentCheck, Hints};
 
 impl Features {
     /// Routes a response to its operation. Responses to finished operations are dropped.
@@ -58,8 +58,6 @@ impl Features {
             operation.resume(cx, id, &mut self.anti_entropy, event);
         } else if owner == TypeId::of::<Hints>() {
             operation.resume(cx, id, &mut self.hints, event);
-        } else if owner == TypeId::of::<BatchLogs>() {
-            operation.resume(cx, id, &mut self.batch_logs, event);
         } else if owner == TypeId::of::<Redis>() {
             operation.resume(cx, id, &mut self.redis, event);
         } else if owner == TypeId::of::<Journal>() {

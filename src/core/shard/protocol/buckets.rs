@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::hash::{BucketId, Key, Token};
 
-/// The bucket that holds batch logs.
+/// The bucket that holds the batch logs of earlier releases.
 pub const BATCH_LOG_BUCKET: BucketId = BucketId(u32::MAX);
 
 /// The bucket that stores hints. Clients cannot name it, and its records are never replicated as

@@ -492,8 +492,7 @@ pub enum HoldWork {
         given: Option<RequestId>,
         /// Whether another leader may also have applied the batch.
         attempt: Attempt,
-        /// The origin of the batch. Parts of a logged batch must be applied even if their id was
-        /// reused.
+        /// The origin of the batch. A replay must be applied even if its id was reused.
         kind: BatchKind,
         /// The writes, each with its partition.
         items: Vec<(PartitionId, Item)>,

@@ -20,7 +20,6 @@ pub(crate) mod write;
 pub(crate) use self::ring::{ConsensusLogs, Rebuilds, Ring};
 pub(crate) use anti_entropy::{AntiEntropy, SiteLag, SiteLags};
 pub(crate) use batch::locks::BatchLocks;
-pub(crate) use batch::log::{BatchLog, BatchLogs, Deletion};
 pub(crate) use content_check::ContentCheck;
 pub(crate) use convergent::chunks::sweeper::Sweeper;
 pub(crate) use hints::Hints;

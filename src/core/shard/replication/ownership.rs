@@ -31,8 +31,6 @@ pub(crate) struct Ownership {
     loss: Option<DataLoss>,
     /// The data directory is marked as restored, so its rebuild asks every other holder.
     pub(crate) is_restored: bool,
-    /// Partitions whose batch logs have not been read since the start.
-    pub(crate) unrecovered: Vec<PartitionId>,
     /// The last dot minted in each partition that was given up, in case it comes back.
     minted: BTreeMap<PartitionId, (Option<Actor>, u64)>,
     /// The clocks of the partitions that were Ready when they were given up. These clocks complete
@@ -54,14 +52,13 @@ impl Ownership {
         rebuilding: bool,
         rebuilds: Rebuilds,
     ) -> Self {
-        let (unrecovered, minted, last_clocks) = Default::default();
+        let (minted, last_clocks) = Default::default();
         Self {
             recovered,
             rebuilding,
             rebuilds,
             loss: None,
             is_restored: false,
-            unrecovered,
             minted,
             last_clocks,
         }
@@ -221,7 +218,6 @@ impl Ownership {
         cx.partitions.own(partition);
         undo::open(cx, id);
         holds::recovery::begin(cx, id);
-        self.unrecovered.push(id);
     }
 
     /// Stops serving a partition. Its records stay until they are purged.
@@ -241,7 +237,6 @@ impl Ownership {
         self.minted.insert(id, partition.last_minted());
         self.last_clocks
             .extend(partition.may(Duty::BeSource).then(|| (id, partition.clock().clone())));
-        self.unrecovered.retain(|&other| other != id);
         anti_entropy.forget(id);
     }
 

@@ -2,11 +2,10 @@
 //! is acknowledged and then deleted. The first attempt used to reappear when the partition healed
 //! (random seed 430).
 
-use super::harness::world::{World, delete, expire, get, put};
+use super::harness::world::{World, delete, expire, get, plain_batch, put};
 use super::writes::requests::{CALM, code, three_nodes, values, with_id, written};
 use crate::api::{
-    Attempt, BatchKind, Consistency, Expiry, Item, OnlyIf, Op, Reply, Request, RequestId,
-    WriteContext,
+    Attempt, Consistency, Expiry, Item, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
 };
 use crate::causality::Object;
 use crate::hash::Key;
@@ -23,7 +22,7 @@ fn set(value: &'static str) -> Request {
 
 fn batch(value: &'static str) -> Request {
     let items = vec![Item { key: key(), value: value.into(), expiry: Expiry::Never }];
-    Request::new(Op::Batch { items, kind: BatchKind::Any })
+    plain_batch(items)
 }
 
 fn again(request: Request) -> Request {

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::LEVELS;
-use super::harness::world::{Faults, World, delete, expire, put};
+use super::harness::world::{Faults, World, delete, expire, node_id, plain_batch, put};
 use crate::api::transaction::Statement;
-use crate::api::{Consistency, Expiry, OnlyIf, Op, Request, RequestId, Transaction, WriteContext};
+use crate::api::{
+    Attempt, Consistency, Expiry, Item, OnlyIf, Op, Request, RequestId, Transaction, WriteContext,
+};
 use crate::hash::{BucketId, Key};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, commands};
@@ -96,7 +98,8 @@ fn multi(lines: &str) -> Transaction {
 fn every_transaction_takes_the_path_that_the_table_gives() {
     use Consistency::{One, Quorum};
     use TransactionPath::{Batch, Keyless, Log, Spanning, SpanningUnlessBatch};
-    let layout = World::new(1, 4, 1, 3, 4, FAULTS).layout;
+    let mut view = ShardView::default();
+    view.replace(&Arc::new(World::new(1, 4, 1, 3, 4, FAULTS).view(0)));
     let id = RequestId(1);
     // The slots of `a` and `b` lie in the last and the first quarter of the ring.
     for (lines, level, request_id, expected) in [
@@ -104,14 +107,55 @@ fn every_transaction_takes_the_path_that_the_table_gives() {
         ("SET {a}1 v | INCR {a}2", One, None, Log),
         ("SET a v | INCR b", One, None, Spanning),
         ("SET a v | DEL b", One, Some(id), Spanning),
-        ("SET a v | DEL b", One, None, Batch),
+        ("SET a v | DEL b", One, None, Spanning),
+        ("SET a v | SET b v", One, None, Batch),
         ("SET a v | SET b v", One, Some(id), Batch),
         ("SET a v | SET b v", Quorum, Some(id), SpanningUnlessBatch(id)),
         ("SET a v | SET b v", Quorum, None, Spanning),
     ] {
         let mut request = Request { request_id, ..delete(&Key::plain("a")) };
         request.set_consistency(level);
-        let path = plan_transaction(&multi(lines), &request, &layout, 10);
+        let path = plan_transaction(&multi(lines), &request, &view, 10);
         assert_eq!(path, expected, "{lines} at {level:?}");
+    }
+}
+
+#[test]
+fn every_batch_takes_the_path_that_the_table_gives() {
+    use Consistency::{All, One, Quorum, Strict};
+    use Path::{Log, Plain, PlainOrTransaction, Spanning, TransactionUnlessPlain};
+    // Partition p is on the three nodes from p on.
+    let world = World::new(1, 6, 1, 3, 8, FAULTS);
+    let with_siblings = World::new(1, 6, 1, 3, 8, FAULTS).keeping_siblings();
+    let item = |partition: u16| {
+        let mut keys = (0..).map(|number| Key::plain(format!("k{number}")));
+        Item::new(keys.find(|key| world.place(key).0.0 == partition).unwrap(), "v")
+    };
+    let (first, again) = (Some(Attempt::First), Some(Attempt::Again));
+    for (world, partition, level, attempt, down, expected) in [
+        (&world, 0, Strict, None, None, Log),
+        (&world, 1, Strict, first, None, Spanning),
+        (&world, 1, Strict, again, None, TransactionUnlessPlain),
+        (&with_siblings, 1, Strict, None, None, Plain),
+        (&with_siblings, 3, Strict, None, None, Spanning),
+        (&world, 3, One, None, None, Spanning),
+        (&world, 1, Quorum, again, Some(1), Plain),
+        (&world, 2, All, first, None, Plain),
+        (&world, 2, Quorum, first, None, Spanning),
+        (&world, 2, Quorum, None, Some(2), Spanning),
+        (&world, 2, Quorum, None, None, PlainOrTransaction),
+        (&world, 2, One, first, None, PlainOrTransaction),
+    ] {
+        let (mut cluster, mut view) = (world.view(0), ShardView::default());
+        if let Some(node) = down {
+            cluster.members.get_mut(&node_id(node)).unwrap().reachable = false;
+        }
+        view.replace(&Arc::new(cluster));
+        let mut request = Request { level, ..plain_batch(vec![item(0), item(partition)]) };
+        request.request_id = attempt.map(|_| RequestId(1));
+        request.attempt = attempt.unwrap_or(Attempt::First);
+        let facts =
+            Facts { unix_ms: 10, has_plain_attempt: &|_| false, is_alone_and_idle: &|_| false };
+        assert_eq!(plan(&request, &view, facts), expected, "{request:?} without {down:?}");
     }
 }

@@ -78,7 +78,9 @@ fn a_site_that_is_cut_off_serves_every_plain_request_without_delay() {
             let (context, expiry) = (WriteContext::Known, Expiry::After(60_000));
             let with_ttl =
                 Op::Put { key: key(0), value: format!("{node}t").into(), context, expiry };
-            let items = (1..9).map(|name| Item::new(key(name), format!("{node}-{name}"))).collect();
+            let tagged = |name| Key::plain(format!("{{{node}}}{name}"));
+            let items =
+                (1..9).map(|name| Item::new(tagged(name), format!("{node}-{name}"))).collect();
             let requests = [
                 set(&key(0), format!("{node}v")),
                 get(&key(0)),

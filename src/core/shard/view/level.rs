@@ -8,7 +8,6 @@ use super::ShardView;
 use crate::api::{Consistency, Mode, Request};
 use crate::cluster::Layout;
 use crate::hash::PartitionId;
-use crate::shard::protocol::BATCH_LOG_BUCKET;
 
 /// How many replicas a request asks for, whatever the size of the replica set.
 #[derive(Clone, Copy, Debug)]
@@ -33,10 +32,7 @@ impl Demand {
     #[inline(always)]
     pub(crate) fn of_read(request: &Request) -> Self {
         let (level, number) = (request.level.with_number(request.r), request.r);
-        let demand = Self { number, ..Self::at(level) };
-        // `local` and `each` have no strict form that a request could name, and a replay needs one.
-        let is_replay = || demand.is_by_site() && request.op.bucket() == Some(BATCH_LOG_BUCKET);
-        Self { is_strict: level == Consistency::Strict || is_replay(), ..demand }
+        Self { number, is_strict: level == Consistency::Strict, ..Self::at(level) }
     }
 
     #[inline(always)]

@@ -9,7 +9,8 @@
 //! | a write that returns the old value | log, unless it works without a majority | log |
 //! | a SET with `KEEPTTL` or a past expiry | log, unless it works without a majority | log |
 //! | a delete without a context; EXPIRE | log, unless it works without a majority | log |
-//! | an `MSET` that is too large for a batch | log | log |
+//! | a batch that is too large for the plain path | log | log |
+//! | another batch | see `batches.rs` | log |
 //! | another write | plain | log |
 //! | a read of a key | plain | log; in a primary's ordinary buckets, local at level `one` |
 //! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
@@ -36,6 +37,7 @@
 //! * A partition's only replica skips its idle log for the last two kinds, unless they have a
 //!   request id. That changes no result. At `one` it also does if the key is locked.
 
+mod batches;
 mod calls;
 mod transactions;
 
@@ -46,6 +48,7 @@ use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::{NodeId, Object};
 use crate::hash::Key;
 use crate::planted::{Bug, planted};
+pub(crate) use batches::{is_isolated_write, plan_as_transaction, plan_in_logs, possible_leaders};
 pub(crate) use calls::{Isolation, Order, may_share_log, plan_isolation, plan_order, resolve_read};
 pub(crate) use transactions::{
     AttemptPath, TransactionPath, is_spanning_script, may_wait_across_partitions, plan_attempt,
@@ -63,6 +66,10 @@ pub(crate) enum Path {
     LogOrPlain,
     /// By the plain path, once a majority has applied the log.
     PlainAfterLog,
+    /// As a plain batch, or as a transaction if its leaders refuse it.
+    PlainOrTransaction,
+    /// As a transaction, unless an earlier attempt was a plain batch, whose id no log knows.
+    TransactionUnlessPlain,
     /// By the coordinator of Redis broadcasts and transactions; see [`TransactionPath`].
     Redis,
     /// By the logs of several partitions, in one transaction.
@@ -97,15 +104,16 @@ pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Pat
             plan_write(request, key, view, facts)
         }
         Op::Batch { items, .. } if logs_writes || Size::of(&request.op).exceeds_batch() => {
-            if spans(view, items.iter().map(|item| &item.key)) { Path::Spanning } else { Path::Log }
+            plan_in_logs(items, view)
         }
+        Op::Batch { items, .. } => batches::plan_batch(request, items, view, facts),
         Op::Get { .. } => plain_unless(logs_reads || is_linearizable, Path::Log),
         Op::Outcome { .. } => plain_unless(view.has_primary(), Path::Log),
         Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } => {
             plain_unless(logs_reads, Path::PlainAfterLog)
         }
         Op::Search(search) => plain_unless(logs_reads && search.fresh, Path::PlainAfterLog),
-        Op::Batch { .. } | Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => Path::Plain,
+        Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => Path::Plain,
     }
 }
 

@@ -270,11 +270,10 @@ impl Draw {
     }
 
     fn batch_kind(&mut self) -> BatchKind {
-        match self.below(4) {
+        match self.below(3) {
             0 => BatchKind::Any,
             1 => BatchKind::Isolated,
-            2 => BatchKind::Part,
-            _ => BatchKind::Finish(Hlc(self.number())),
+            _ => BatchKind::Replay(Hlc(self.number())),
         }
     }
 

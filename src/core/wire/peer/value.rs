@@ -15,7 +15,7 @@
 //! | expiry | kind 1: 1 kept, 2 after, 3 at; except for 1, milliseconds 8 |
 //! | request | flags 1, level 1, [r 1], [w 1], [id 16], `[expiry]`, kind 1, key, context, value |
 //! | expire | request to kind, key, condition 1: 1 has no TTL, 2 has a TTL; 4 earlier, 8 later |
-//! | batch | request to kind, 0 any, 1 isolated, 2 part, 3 finish and hlc 8; list of key, value |
+//! | batch | request to kind, 0 any, 1 isolated, 2 replay and hlc 8; list of key, value |
 //! | broadcast | shard 2, postcard |
 //! | read, answer | as below; then, if the reader uses a session, postcard |
 //! | ends | batch whose values expire at different times; list of key, value, 0 or expiry |
@@ -369,9 +369,8 @@ fn put_batch_kind(out: &mut BytesMut, kind: BatchKind) {
     match kind {
         BatchKind::Any => out.put_u8(0),
         BatchKind::Isolated => out.put_u8(1),
-        BatchKind::Part => out.put_u8(2),
-        BatchKind::Finish(logged) => {
-            out.put_u8(3);
+        BatchKind::Replay(logged) => {
+            out.put_u8(2);
             out.put_u64_le(logged.0);
         }
     }
@@ -381,8 +380,7 @@ fn take_batch_kind(reader: &mut Reader) -> Option<BatchKind> {
     Some(match reader.u8()? {
         0 => BatchKind::Any,
         1 => BatchKind::Isolated,
-        2 => BatchKind::Part,
-        3 => BatchKind::Finish(Hlc(reader.u64()?)),
+        2 => BatchKind::Replay(Hlc(reader.u64()?)),
         _ => return None,
     })
 }

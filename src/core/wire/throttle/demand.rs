@@ -9,7 +9,7 @@ use crate::api::{Command, Consistency, Op, Request};
 use crate::cluster::{Layout, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LIGHT_COMMANDS_MAX, START_WAIT_MS_MAX};
-use crate::shard::is_spanning_script;
+use crate::shard::{is_isolated_write, is_spanning_script};
 
 /// So many bytes of a request or its reply weigh one unit.
 const UNIT_BYTES: usize = 4 * 1024;
@@ -100,7 +100,7 @@ impl Demand {
     ) -> Option<Self> {
         let (class, key, extra_units) = classify(&request.op)?;
         let placed = key.zip(view.layout.as_deref());
-        let is_spanning = placed.is_some_and(|(key, layout)| spans(&request.op, key, layout));
+        let is_spanning = placed.is_some_and(|(key, layout)| spans(request, key, layout));
         let class =
             if is_spanning && (class != Class::Script || has_spanning_scripts(&request.op, view)) {
                 Class::Spanning
@@ -144,9 +144,10 @@ impl Demand {
     }
 }
 
-/// Whether an operation whose first key is `first` commits in several partitions.
+/// Whether a request whose first key is `first` commits in several partitions.
 #[inline]
-fn spans(op: &Op, first: &Key, layout: &Layout) -> bool {
+fn spans(request: &Request, first: &Key, layout: &Layout) -> bool {
+    let op = &request.op;
     let partition = |key: &Key| key.token.partition(layout.partitions);
     let is_spread = || keys_of(op).any(|key| partition(key) != partition(first));
     let has_several = if let Op::Conditional(command) = op {
@@ -156,7 +157,10 @@ fn spans(op: &Op, first: &Key, layout: &Layout) -> bool {
             command.key().is_none() && is_spread()
         }
     } else {
-        matches!(op, Op::Batch { .. }) && layout.is_linearizable(first.bucket) && is_spread()
+        matches!(op, Op::Batch { .. })
+            && is_spread()
+            && (layout.is_linearizable(first.bucket)
+                || is_isolated_write(request, keys_of(op), layout))
     };
     has_several && !layout.is_convergent(first.bucket)
 }

@@ -230,12 +230,6 @@ impl Process {
         lanes.flat_map(|lane| lane.worker.hints()).map(|(_, held)| held.hints).sum()
     }
 
-    /// Logged batches that are not known to be done.
-    pub(crate) fn logged_batches(&self) -> usize {
-        let lanes = self.running.iter().flat_map(|running| &running.lanes);
-        lanes.map(|lane| lane.worker.logged_batches()).sum()
-    }
-
     /// The blocked clients that wait for a wake-up.
     pub(crate) fn sleeping_clients(&self) -> usize {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);

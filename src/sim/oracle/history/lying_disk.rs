@@ -31,11 +31,6 @@ impl History {
         self.note_lost(fault, place, events);
     }
 
-    /// Records that a fault may have destroyed every copy of the log of this batch.
-    pub(crate) fn note_lost_batch_log(&mut self, fault: &'static str, first: WriteId) {
-        self.lost_batch_logs.entry(first).or_insert(Cause::new(fault, self.now_us..=self.now_us));
-    }
-
     #[cfg(test)]
     pub(crate) fn forgot(&mut self, place: Place) {
         self.forgot_after("corruption", place);

@@ -31,7 +31,6 @@ use bytes::Bytes;
 use peerage_core::api::RequestId;
 use peerage_core::causality::{Dot, Entry, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
-use peerage_core::shard::BATCH_LOG_BUCKET;
 
 use crate::scenario::Place;
 use crate::scenario::sites::SITES_MAX;
@@ -118,8 +117,6 @@ pub(crate) struct History {
     pub(crate) now_us: u64,
     /// Events that a disk acknowledged without storing, which no node could detect.
     unstored: BTreeMap<Event, Cause>,
-    /// The batches whose logs a fault may have destroyed, by their first write.
-    lost_batch_logs: BTreeMap<WriteId, Cause>,
     /// Nodes that have lost records, and possibly request ids with them, until their repair.
     forgetful: BTreeMap<Place, Cause>,
     pub(crate) excuses: Excuses,
@@ -140,8 +137,6 @@ pub(crate) struct History {
     named: BTreeMap<WriteId, RequestId>,
     /// Writes that only change an expiry, by request id, since their value does not identify them.
     renewals: BTreeMap<(Key, RequestId), WriteId>,
-    /// Writes of a batch, which must be applied once the batch is logged.
-    owed: BTreeSet<WriteId>,
 }
 
 /// Dots are minted per partition.
@@ -661,16 +656,14 @@ impl History {
         let done = batch.iter().filter(stored).count();
         let missing = batch.iter().find(|id| !stored(id)).filter(|_| done > 0)?;
         let key = self.writes.get(missing).map_or_else(|| Key::plain(""), |w| w.key.clone());
-        let cause = batch.iter().find_map(|id| {
-            self.loss_of_write(*id).or_else(|| self.lost_batch_logs.get(id).copied())
-        });
+        let cause = batch.iter().find_map(|id| self.loss_of_write(*id));
         let text = format!("{done} of the {} writes of {batch:?} are stored", batch.len());
         (!self.excuse(LOST_WRITE, &key, cause)).then_some((key, text))
     }
 
     /// Every key that clients wrote to.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> + '_ {
-        self.keys.keys().filter(|key| key.bucket != BATCH_LOG_BUCKET)
+        self.keys.keys()
     }
 
     /// Number of acknowledged writes.

@@ -111,11 +111,6 @@ impl History {
         }
     }
 
-    /// What all attempts of a write have reached.
-    pub(crate) fn attempts_of(&self, id: WriteId) -> Reach {
-        self.writes.get(&id).and_then(|write| write.attempted).unwrap_or_default()
-    }
-
     /// Whether an event is the only one of a write that a majority of some site must have.
     pub(crate) fn is_in_some_site(&self, event: Event) -> bool {
         let write = self.events.get(&event).and_then(|event| self.writes.get(&event.write?));

@@ -1,9 +1,8 @@
 //! Idempotency oracle, for writes that clients retry under one request id.
 //!
 //! Invariant A1: a coordinator that remembers an id, even from before a restart, executes one
-//! request under it, once. The exception is a logged batch, which is executed whatever else its id
-//! has been used for meanwhile. Two coordinators may each execute the request, and reads then
-//! return one of the two results (docs/protocols.md#request-ids).
+//! request under it, once. Two coordinators may each execute the request, and reads then return one
+//! of the two results (docs/protocols.md#request-ids).
 
 use peerage_core::api::RequestId;
 use peerage_core::bounds::Bound;
@@ -16,7 +15,6 @@ use crate::trace::excuses::{Cause, Reason};
 
 const ONCE: &str = "A1 a leader applies a request once";
 const SLOW_CLOCK: Reason = Reason::anomaly("a slow clock hid the age of a forgotten request id");
-const LATE_REPLAY: Reason = Reason::anomaly("a batch was replayed after its part was forgotten");
 /// A node whose clock is this many milliseconds behind takes the ids of clients for misdated.
 const SLOW_MS: u64 = 1_000;
 
@@ -40,25 +38,18 @@ impl History {
     }
 
     /// Excuses the repetition of an event whose request id was forgotten, if the leader could not
-    /// tell the age of the id, or had to complete a logged batch.
-    fn excuse_repetition(&mut self, mint: &Mint<'_>, id: WriteId, earlier: Dot) -> bool {
+    /// tell the age of the id.
+    fn excuse_repetition(&mut self, mint: &Mint<'_>, earlier: Dot) -> bool {
         let at_us = self.events.get(&(mint.partition, earlier)).map_or(0, |event| event.at_us);
-        let has_passed = |bound: &Bound| at_us + bound.get() * 1_000 <= self.now_us;
-        let passed = Some(Bound::RequestIdMs).filter(has_passed);
-        let small = Some(Bound::RequestIds).filter(|bound| bound.get() < bound.real());
-        let Some(bound) = passed.or(small) else { return false };
-        let is_replay = self.owed.contains(&id) && mint.replaced.is_empty();
-        let replay = is_replay.then(|| Cause::new(bound.name(), at_us..=self.now_us));
+        let has_passed = at_us + Bound::RequestIdMs.get() * 1_000 <= self.now_us;
+        let is_small = Bound::RequestIds.get() < Bound::RequestIds.real();
         let clock = self.slow_clock.filter(|cause| cause.until_us >= at_us);
-        self.excuse(SLOW_CLOCK, mint.key, clock) || self.excuse(LATE_REPLAY, mint.key, replay)
+        (has_passed || is_small) && self.excuse(SLOW_CLOCK, mint.key, clock)
     }
 
     /// Records that these writes form one request with this id.
     pub(crate) fn named(&mut self, ids: &[WriteId], request: RequestId) {
         self.named.extend(ids.iter().map(|id| (*id, request)));
-        if ids.len() > 1 {
-            self.owed.extend(ids);
-        }
     }
 
     /// Records that this write, with this request id, only changes the expiry of the current value.
@@ -83,20 +74,16 @@ impl History {
         let is_same = |dot: &Dot| *dot != mint.dot && self.remembers(mint, *dot);
         let earlier = self.dots_of(id).find(is_same);
         if let Some(earlier) = earlier {
-            if self.excuse_repetition(mint, id, earlier) {
+            if self.excuse_repetition(mint, earlier) {
                 return;
             }
             let text = format!("{} repeats the request that {earlier} already applied", mint.dot);
             return self.violate(ONCE, mint.key, text);
         }
-        if self.owed.contains(&id) {
-            // Its batch log was written before the other request with this id arrived.
-            return;
-        }
         let others = self.keys.get(mint.key).into_iter().flat_map(|facts| &facts.writes);
         let others = others.filter(|other| self.named.get(other) == self.named.get(&id));
         let earlier = others.flat_map(|other| self.dots_of(*other)).find(is_same);
-        if let Some(earlier) = earlier.filter(|&dot| !self.excuse_repetition(mint, id, dot)) {
+        if let Some(earlier) = earlier.filter(|&dot| !self.excuse_repetition(mint, dot)) {
             let text =
                 format!("{} has the request id of {earlier}, which is a different write", mint.dot);
             self.violate(ONCE, mint.key, text);

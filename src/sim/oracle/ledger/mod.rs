@@ -18,9 +18,7 @@ use peerage_core::causality::{Actor, Dot, NodeId, VersionVector};
 use peerage_core::hash::{Key, PartitionId, Token};
 #[cfg(test)]
 use peerage_core::shard::message::ReplicaItem;
-use peerage_core::shard::{
-    ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, HINT_BUCKET, Record, TOKEN_TOMBSTONE_BUCKET, hinted,
-};
+use peerage_core::shard::{ACCEPTOR_BUCKET, HINT_BUCKET, Record, TOKEN_TOMBSTONE_BUCKET, hinted};
 use peerage_core::store::FileName;
 use peerage_core::store::inspect::{Inspected, InspectedKind, InspectedSegment, VALUE_BUCKET};
 
@@ -650,10 +648,6 @@ impl Ledger {
     }
 }
 
-fn is_log_of_batch(record: &Record) -> bool {
-    record.key.bucket == BATCH_LOG_BUCKET && !record.object.entries.is_empty()
-}
-
 /// Whether it is an acceptor record, or a write of a lone replica's log, which stands for one.
 fn is_vote(record: &Record) -> bool {
     record.key.bucket == ACCEPTOR_BUCKET
@@ -665,9 +659,6 @@ fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Eve
     let mut events = Vec::new();
     for found in records {
         match &found.contents {
-            // The key of a write that no disk holds any more is excused. But losing a batch log
-            // loses half of the batch, whose keys then look untouched.
-            InspectedKind::Key(record) if is_log_of_batch(record) => return None,
             // A lost write or a blank sector leaves no trace, and Paxos cannot survive an acceptor
             // that forgets a vote unawares. The control plane's votes are spared below likewise.
             InspectedKind::Key(record) if is_vote(record) => return None,
@@ -685,35 +676,11 @@ fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Eve
 
 #[cfg(test)]
 mod tests {
-    use peerage_core::causality::{Dots, Entry, Object};
-    use peerage_core::time::Hlc;
-
     use super::*;
     use crate::clients::Clients;
     use crate::scenario::Scenario;
     use crate::scenario::options::Options;
     use crate::world::World;
-
-    /// A disk may silently lose a value or a batch's completion, but not a batch log.
-    #[test]
-    fn a_batch_log_is_never_lost_silently() {
-        let dot = Dot { actor: Actor(1), seq: 1 };
-        let record = |key: Key, is_there: bool| {
-            let entry = Entry::register(dot, Hlc(1), Bytes::from_static(b"value"));
-            let entries = if is_there { vec![entry] } else { Vec::new() };
-            let object = Object { entries, ..Object::default() };
-            let (partition, dots, removed) = (PartitionId(2), [dot].into(), Dots::new());
-            let record =
-                Record { key, partition, object, dots, removed, stamp: None, cause: Cause::Unsaid };
-            let contents = InspectedKind::Key(Box::new(record));
-            Inspected { offset: 0, length: 9, lsn: 1, group: 1, after_sync: false, contents }
-        };
-        let log = || Key::new(BATCH_LOG_BUCKET, Bytes::from_static(b"id"));
-        let event = Some(vec![(PartitionId(2), dot)]);
-        assert_eq!(events_in([record(Key::plain("k"), true)].iter()), event);
-        assert_eq!(events_in([record(log(), false)].iter()), event);
-        assert_eq!(events_in([record(log(), true)].iter()), None);
-    }
 
     /// The last commit record of a sealed segment rots, and power is lost. Recovery keeps the
     /// group, because the next segment proves that it was synced, and so must the ledger.

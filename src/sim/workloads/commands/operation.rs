@@ -102,7 +102,7 @@ impl Operation {
     /// Whether it may bypass the log.
     pub(super) fn is_plain(&self) -> bool {
         let command = &self.commands[0];
-        let is_set = matches!(command[0].as_str(), "SET" | "SETEX" | "PSETEX" | "MSET" | "GETSET")
+        let is_set = matches!(command[0].as_str(), "SET" | "SETEX" | "PSETEX" | "GETSET")
             && !command.iter().any(|word| matches!(word.as_str(), "NX" | "XX" | "IFEQ"));
         !self.is_isolated() && (is_set || self.is_read())
     }
@@ -114,13 +114,9 @@ impl Operation {
     /// One command for each key, if the keys are served at different instants.
     pub(super) fn parts(&self) -> Option<Vec<Words>> {
         let (name, arguments) = self.commands[0].split_at(1);
-        let step = match name[0].as_str() {
-            "MGET" | "DEL" | "UNLINK" | "EXISTS" | "TOUCH" => 1,
-            "MSET" => 2,
-            _ => return None,
-        };
-        let parts = arguments.chunks(step).map(|part| [name, part].concat());
-        (!self.is_isolated() && arguments.len() > step).then(|| parts.collect())
+        let is_split = matches!(name[0].as_str(), "MGET" | "EXISTS" | "TOUCH");
+        let parts = arguments.chunks(1).map(|part| [name, part].concat());
+        (is_split && !self.is_isolated() && arguments.len() > 1).then(|| parts.collect())
     }
 
     /// Its pipeline. The last reply is its result.

@@ -9,7 +9,7 @@ use rand::seq::SliceRandom as _;
 
 use super::Planner;
 use super::planner::Plan;
-use crate::oracle::{GroundTruth, WriteId};
+use crate::oracle::GroundTruth;
 use crate::scenario::faults::{Fault, NodeFault, RingStep, Unsynced};
 use crate::scenario::options::Options;
 use crate::scenario::sites::in_site;
@@ -70,9 +70,9 @@ impl World {
     }
 }
 
-/// Excuses the events that only a site has, and the batches that only it may have logged.
+/// Excuses the events that only a site has.
 fn excuse_loss(truth: &mut GroundTruth, nodes: usize, site: usize) {
-    let GroundTruth { history, ledger, sites, batches, ring, .. } = truth;
+    let GroundTruth { history, ledger, sites, ring, .. } = truth;
     history.on_site_gone(site);
     let (places, others): (Vec<Place>, Vec<Place>) =
         (0..nodes).partition(|&it| sites.of(it) == site);
@@ -84,15 +84,6 @@ fn excuse_loss(truth: &mut GroundTruth, nodes: usize, site: usize) {
         let lost = ledger.held(place).copied().filter(|event| !is_safe(event)).collect();
         history.note_gone("lose_site", place, lost);
         history.forgot_after("lose_site", place);
-    }
-    let is_logged_elsewhere = |id: &WriteId| {
-        let reach = history.attempts_of(*id);
-        reach.each_site().any(|other| other != site)
-            || reach.cluster && places.len() <= others.len()
-    };
-    let firsts = batches.iter().filter_map(|batch| batch.first().copied());
-    for first in firsts.filter(|id| !is_logged_elsewhere(id)).collect::<Vec<_>>() {
-        history.note_lost_batch_log("lose_site", first);
     }
     ring.has_losses = true;
 }

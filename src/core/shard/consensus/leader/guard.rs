@@ -33,11 +33,16 @@ use crate::shard::protocol::consensus::{Body, GuardId, KeyBasis, LogEntry, Task}
 const EXPIRING: [&str; 7] =
     ["set", "getex", "restore", "expire", "pexpire", "expireat", "pexpireat"];
 
-/// Whether a task is a transaction on several keys, of which plain writes can reach some.
+/// Whether a task is a transaction or batch of several keys, of which plain writes can reach some.
 #[inline]
 pub(super) fn is_needed(env: &Env<'_, '_>, task: &Task) -> bool {
-    matches!(task.command(), Some(Command::Transaction(transaction)) if transaction.keys.len() > 1)
-        && meets_plain_writes(env, task)
+    let keys = match task.command() {
+        Some(Command::Transaction(transaction)) => transaction.keys.len(),
+        Some(Command::SetMany { items }) => items.len(),
+        Some(Command::DeleteMany { keys }) => keys.len(),
+        Some(_) | None => 0,
+    };
+    keys > 1 && meets_plain_writes(env, task)
 }
 
 /// Whether a task may delete a key that plain writes can reach.

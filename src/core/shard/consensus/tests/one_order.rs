@@ -2,10 +2,10 @@
 
 use super::{count, counter, increment, pass, settled_world, value};
 use crate::api::{
-    Attempt, BatchKind, Command, Condition, Consistency, Expiry, Item, Op, Outcome, Reply, Request,
-    RequestId, WriteContext,
+    Attempt, Command, Condition, Consistency, Expiry, Item, Op, Outcome, Reply, Request, RequestId,
+    WriteContext,
 };
-use crate::shard::tests::harness::world::{delete, put};
+use crate::shard::tests::harness::world::{delete, plain_batch, put};
 
 /// The results of the race: the reply to `plain`, that to the increment of a counter at 1, and the
 /// value two seconds later.
@@ -83,9 +83,8 @@ fn a_batch_that_was_deleted_is_not_applied_by_a_second_leader() {
     for holders in [1, 2] {
         let mut world = settled_world(1);
         world.loses_syncs = true;
-        let op = Op::Batch { items: vec![Item::new(counter(), "7")], kind: BatchKind::Any };
         let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
-        let batch = Request { request_id, ..Request::new(op) };
+        let batch = Request { request_id, ..plain_batch(vec![Item::new(counter(), "7")]) };
         world.cut.extend([(0, 2), (1, 2)].into_iter().chain((holders == 1).then_some((0, 1))));
         world.ask(0, 0, batch.clone());
         pass(&mut world, 10);
@@ -103,9 +102,8 @@ fn a_batch_that_the_log_has_replaced_is_not_applied_by_a_second_leader() {
     for (lost, events) in [0, 1].into_iter().flat_map(|node| (0..6).map(move |it| (node, it))) {
         let mut world = settled_world(1);
         world.loses_syncs = true;
-        let op = Op::Batch { items: vec![Item::new(counter(), "7")], kind: BatchKind::Any };
         let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
-        let batch = Request { request_id, ..Request::new(op) };
+        let batch = Request { request_id, ..plain_batch(vec![Item::new(counter(), "7")]) };
         world.cut.extend([(0, 2), (1, 2)]);
         assert!(world.call(0, batch.clone()).has_written());
         assert_eq!(count(&world.call(0, increment())), 8);

@@ -13,12 +13,11 @@ mod tasks;
 use crate::api::Fault;
 use crate::api::conversion::{ConversionStep, Stage};
 use crate::api::search::Definition;
-use crate::hash::{BucketId, Key};
+use crate::hash::BucketId;
 use crate::shard::calls::Context;
-use crate::shard::replica::{Condition, Duty, Lookup, Table};
-use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
-use crate::shard::replication::batch::logged::LoggedBatchOp;
-use crate::shard::replication::{BatchLog, BatchLogs, CountOp, Hints, ReadOp, ScanOp};
+use crate::shard::replica::{Condition, Duty};
+use crate::shard::replication::batch::replay::BatchLogSearchOp;
+use crate::shard::replication::{CountOp, Hints, ReadOp, ScanOp};
 use crate::shard::view::ShardView;
 pub(crate) use driver::on_view;
 
@@ -35,7 +34,6 @@ pub(crate) fn check_begin(view: &ShardView, definition: &Definition) -> Result<(
 /// says whether the shard is full.
 pub(crate) fn amend_census(
     cx: &mut Context<'_>,
-    logs: &BatchLogs,
     hints: &Hints,
     bucket: BucketId,
     [_, writes, is_full]: &mut [i64; 3],
@@ -51,10 +49,8 @@ pub(crate) fn amend_census(
         conversion.stage == Stage::Draining
             && (is_starting
                 || is_read(cx, bucket)
-                || cx.operations.iter::<LogRecoveryOp>().next().is_some()
-                || cx.operations.iter::<LoggedBatchOp>().any(|batch| batch.writes_to(bucket))
-                || hints.held().any(|(_, held)| held.hints > 0)
-                || logs.keys().any(|log| may_write_to(cx.table, log, bucket))),
+                || cx.operations.iter::<BatchLogSearchOp>().next().is_some()
+                || hints.held().any(|(_, held)| held.hints > 0)),
     );
 }
 
@@ -64,14 +60,6 @@ fn is_read(cx: &Context<'_>, bucket: BucketId) -> bool {
         .chain(cx.operations.iter().map(ScanOp::bucket))
         .chain(cx.operations.iter().map(CountOp::bucket));
     buckets.any(|read| read == bucket)
-}
-
-fn may_write_to(table: &mut dyn Table, log: &Key, bucket: BucketId) -> bool {
-    let Lookup::Found(object) = table.get(log).0 else { return true };
-    object.entries.iter().filter_map(|entry| BatchLog::decode(&entry.payload)).any(|batch| {
-        batch.items.iter().any(|item| item.key.bucket == bucket)
-            || batch.deletions.iter().any(|deletion| deletion.key.bucket == bucket)
-    })
 }
 
 fn missing_member(view: &ShardView) -> Option<String> {

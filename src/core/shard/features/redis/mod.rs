@@ -3,6 +3,7 @@
 //! | where | what |
 //! | --- | --- |
 //! | `transaction` | sends a transaction to the log of its partition, or writes it as a batch |
+//! | `batches` | takes a batch from the plain path to a transaction, or back |
 //! | `groups` | lets transactions across partitions that wait for one key share a commit |
 //! | `blocking` | makes one attempt of a blocking command, and waits |
 //! | `broadcast` | takes published messages and scripts to every shard of every node |
@@ -11,6 +12,7 @@
 //! | `leases`, `filter` | find the nodes that have no subscriber for a message |
 //! | `subscriptions`, `scripts` | what a shard keeps for its own connections, in memory only |
 
+mod batches;
 mod blocking;
 mod broadcast;
 mod filter;

@@ -1,10 +1,5 @@
 //! Takes a transaction along the path that `view/plan/transactions.rs` has chosen, and publishes
 //! its messages after the commit.
-//!
-//! A batch deletes by context: the coordinator first reads those keys from a majority, and the
-//! batch log stores their contexts. So a replay deletes the same versions, and no later ones.
-
-use std::collections::BTreeMap;
 
 use rand::RngExt;
 
@@ -15,33 +10,29 @@ use crate::api::coverage::Gap;
 use crate::api::deadline::Deadline;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction};
 use crate::api::{
-    BatchKind, Command, Expiry, Fault, InternalReply, Item, Op, Read, Reply, Request, Rerun,
+    BatchKind, Command, Expiry, Fault, InternalReply, Item, Op, Reply, Request, Rerun,
 };
 use crate::hash::Key;
-use crate::marks::sometimes;
-use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored};
+use crate::redis::eval::{Effect, Environment, Keyspace, Stop};
 use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script, trace};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::features::spanning::batches::EarlierBatchOp;
 use crate::shard::features::{BroadcastOp, Redis};
 use crate::shard::protocol::{Message, Origin, Seq};
+use crate::shard::replication::batch;
 use crate::shard::replication::convergent::block::Block;
-use crate::shard::replication::{Deletion, batch, read};
-use crate::shard::view::Demand;
 use crate::shard::view::plan::{TransactionPath, may_wait_across_partitions, plan_transaction};
 use crate::time::Mono;
 
-/// Reads in flight at a time; far fewer than may wait for the disk at a shard.
-const READS_MAX: usize = 128;
 /// How long a part of the work may outlast the deadline, so that its own verdict arrives first.
 const GRACE_MS: u32 = 20;
-/// The request indexes of the parts of the work. Those of the reads come last.
+/// The request indexes of the parts of the work. Those of a convergent block come last.
 const COMMIT: usize = 0;
 const BROADCAST: usize = 1;
 const EARLIER_BATCH: usize = 2;
 const LISTING: usize = 3;
-const FIRST_READ: usize = 4;
+const FIRST_OF_BLOCK: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct TransactionOp {
@@ -64,7 +55,7 @@ pub(crate) struct TransactionOp {
 
 #[derive(Debug)]
 enum Stage {
-    /// The transaction runs here, once its reads are done and the shard has time for it.
+    /// The transaction runs here, once the shard has time for it.
     Preparing(Preparation),
     /// The keys of a convergent bucket are being read and written.
     Merging(Box<Block>),
@@ -83,17 +74,13 @@ enum Stage {
 #[derive(Debug)]
 struct Preparation {
     transaction: Transaction,
-    /// The keys that are read first, by request index, and how many of the reads have begun.
-    keys: Vec<Key>,
-    asked: usize,
-    reads: BTreeMap<Key, Read>,
     /// When to try again, if the shard had no time for it.
     resume: Option<Mono>,
 }
 
 impl Preparation {
-    fn new(transaction: Transaction, keys: Vec<Key>) -> Self {
-        Self { transaction, keys, asked: 0, reads: BTreeMap::new(), resume: None }
+    fn new(transaction: Transaction) -> Self {
+        Self { transaction, resume: None }
     }
 }
 
@@ -171,7 +158,7 @@ impl TransactionOp {
         {
             transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
         }
-        let path = plan_transaction(&transaction, &request, layout, cx.now.unix_ms);
+        let path = plan_transaction(&transaction, &request, cx.view, cx.now.unix_ms);
         transaction.is_traced &=
             !matches!(path, TransactionPath::Blocking(_) | TransactionPath::Convergent);
         if let TransactionPath::Blocking(wait) = path {
@@ -215,23 +202,10 @@ impl TransactionOp {
             TransactionPath::SpanningUnlessBatch(id) => {
                 let (origin, first) = (cx.origin_of(self.id, EARLIER_BATCH), &transaction.keys[0]);
                 EarlierBatchOp::begin(cx, origin, id, first, self.request.left_ms)?;
-                self.stage = Stage::Recalling(Preparation::new(transaction, Vec::new()));
+                self.stage = Stage::Recalling(Preparation::new(transaction));
             }
-            TransactionPath::Keyless => {
-                self.stage = Stage::Preparing(Preparation::new(transaction, Vec::new()));
-                return Ok(self.prepare(cx, redis));
-            }
-            TransactionPath::Batch => {
-                let keys = eval::keys_to_read(&transaction, cx.now.unix_ms)?;
-                if !keys.is_empty() && self.request.request_id.is_some() {
-                    return Err(Fault::NotSupported {
-                        what: String::from(
-                            "a request id on a transaction that deletes across partitions",
-                        ),
-                        instead: String::from("give its keys one {tag}, or send it without an id"),
-                    });
-                }
-                self.stage = Stage::Preparing(Preparation::new(transaction, keys));
+            TransactionPath::Keyless | TransactionPath::Batch => {
+                self.stage = Stage::Preparing(Preparation::new(transaction));
                 return Ok(self.prepare(cx, redis));
             }
             TransactionPath::Blocking(_) | TransactionPath::Convergent => {
@@ -299,18 +273,14 @@ impl TransactionOp {
         reply: Reply,
     ) -> Next<Self> {
         match (&mut self.stage, index, reply) {
-            (Stage::Preparing(_) | Stage::Recalling(_), _, Reply::Fault(fault))
+            (Stage::Recalling(_), _, Reply::Fault(fault))
             | (Stage::Committing(_) | Stage::Spanning, COMMIT, Reply::Fault(fault)) => {
                 self.fail(cx, redis, fault)
             }
             (Stage::Listing(_), LISTING, reply) => self.on_listed(cx, redis, reply),
-            (Stage::Merging(block), FIRST_READ.., reply) => {
-                block.on_reply(cx, index - FIRST_READ, reply);
+            (Stage::Merging(block), FIRST_OF_BLOCK.., reply) => {
+                block.on_reply(cx, index - FIRST_OF_BLOCK, reply);
                 self.merge(cx, redis)
-            }
-            (Stage::Preparing(preparation), _, Reply::Read(read)) => {
-                preparation.reads.insert(preparation.keys[index - FIRST_READ].clone(), read);
-                self.prepare(cx, redis)
             }
             (Stage::Committing(Some(result)), COMMIT, Reply::BatchWritten { events, .. }) => {
                 let result =
@@ -428,7 +398,7 @@ impl TransactionOp {
             return Some(self);
         }
         self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
-        self.stage = Stage::Preparing(Preparation::new(script, Vec::new()));
+        self.stage = Stage::Preparing(Preparation::new(script));
         self.prepare(cx, redis)
     }
 
@@ -445,7 +415,7 @@ impl TransactionOp {
     fn merge(mut self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
         let Stage::Merging(block) = &mut self.stage else { unreachable!("the caller matched it") };
         self.request.left_ms = self.deadline.left_ms(cx.now.mono);
-        let origin_of = |cx: &Context<'_>, index| cx.origin_of(self.id, FIRST_READ + index);
+        let origin_of = |cx: &Context<'_>, index| cx.origin_of(self.id, FIRST_OF_BLOCK + index);
         match block.advance(cx, &self.request, origin_of) {
             Some(Ok(result)) => self.publish(cx, redis, result),
             Some(Err(fault)) => cx.abort(self.origin, fault),
@@ -453,7 +423,7 @@ impl TransactionOp {
         }
     }
 
-    /// Starts more reads, or runs the transaction once all are done.
+    /// Runs the transaction, or waits until the shard has time for it.
     fn prepare(mut self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
         let Stage::Preparing(mut preparation) =
             std::mem::replace(&mut self.stage, Stage::Committing(None))
@@ -463,24 +433,12 @@ impl TransactionOp {
         if self.deadline.left_ms(cx.now.mono) == 0 {
             return cx.abort(self.origin, Fault::TimedOut);
         }
-        while preparation.asked < preparation.keys.len().min(preparation.reads.len() + READS_MAX) {
-            let get = Request::new(Op::Get { key: preparation.keys[preparation.asked].clone() });
-            let left_ms = self.deadline.left_ms(cx.now.mono);
-            let get =
-                Demand::of_write(&self.request).majority().applied_to(Request { left_ms, ..get });
-            if let Err(fault) =
-                read::begin(cx, cx.origin_of(self.id, FIRST_READ + preparation.asked), &get)
-            {
-                return cx.abort(self.origin, fault);
-            }
-            preparation.asked += 1;
-        }
         preparation.resume = cx.turn_budget.is_spent(cx.now.mono).then(|| cx.now.mono.plus_ms(1));
-        if preparation.reads.len() < preparation.keys.len() || preparation.resume.is_some() {
+        if preparation.resume.is_some() {
             self.stage = Stage::Preparing(preparation);
             return Some(self);
         }
-        match self.run_here(cx, redis, preparation) {
+        match self.run_here(cx, redis, preparation.transaction) {
             Ok(None) => Some(self),
             Ok(Some(result)) => self.publish(cx, redis, result),
             Err(fault) => self.fail(cx, redis, fault),
@@ -493,14 +451,13 @@ impl TransactionOp {
         &mut self,
         cx: &mut Context<'_>,
         redis: &mut Redis,
-        Preparation { transaction, reads, .. }: Preparation,
+        transaction: Transaction,
     ) -> Result<Option<Evaluated>, Fault> {
         let environment = Environment::new(&transaction, cx.now.unix_ms, cx.random.random());
         let time_us = cx.clocks.script_time_us(cx.now, transaction.statements.len());
         let environment = Environment { time_us, ..environment };
-        let stored = |key| reads.get(key).and_then(|read| Stored::of(&read.siblings, read.merge));
         let mut keyspace =
-            Keyspace::new(environment, transaction.keys.iter().map(|key| (key, stored(key))));
+            Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
         let value = eval::run(&mut keyspace, &transaction);
         cx.turn_budget.spend(cx.now.mono, keyspace.steps());
         let value = match value {
@@ -508,32 +465,26 @@ impl TransactionOp {
             Err(stop) => return self.on_stop(cx, redis, transaction, stop).map(|()| None),
         };
         let result = Evaluated { published: keyspace.take_published(), ..Evaluated::of(value) };
-        let (mut items, mut deletions) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
         for (key, effect) in keyspace.into_effects() {
-            match (effect, reads.get(&key)) {
-                (Effect::Store { payload, expiry_ms, .. }, _) => {
+            match effect {
+                Effect::Store { payload, expiry_ms, .. } => {
                     let expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
                     items.push(Item { key, value: payload, expiry });
                 }
-                (Effect::StoreInPages { .. }, _) => unreachable!("only a leader has pages"),
-                (Effect::Delete, Some(read)) if read.siblings.is_empty() => {}
-                (Effect::Delete, Some(read)) => {
-                    deletions.push(Deletion { key, context: read.context.clone() });
-                }
-                // The key's expiry has passed during the reads. Writing an expired value deletes
-                // the key.
-                (Effect::Delete, None) => {
+                Effect::StoreInPages { .. } => unreachable!("only a leader has pages"),
+                // The key's expiry has passed since the plan. An expired value deletes the key.
+                Effect::Delete => {
                     items.push(Item { expiry: Expiry::At(1), ..Item::new(key, "") });
                 }
             }
         }
-        if items.is_empty() && deletions.is_empty() {
+        if items.is_empty() {
             return Ok(Some(result));
         }
         debug_assert_ne!(transaction.impact, Impact::Reads, "only writes change keys");
-        sometimes!("a transaction deleted across partitions", !deletions.is_empty());
         let request = self.request(cx, Op::Batch { items, kind: BatchKind::Any });
-        batch::begin_with_deletions(cx, cx.origin_of(self.id, COMMIT), request, deletions)?;
+        batch::begin(cx, cx.origin_of(self.id, COMMIT), request)?;
         self.stage = Stage::Committing(Some(result));
         Ok(None)
     }

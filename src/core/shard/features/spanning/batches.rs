@@ -1,5 +1,5 @@
-//! Finds out whether an earlier attempt of a MULTI was a batch, as it is at a consistency level
-//! that asks no majority. No log knows that request id, so the retry must be a batch too.
+//! Finds out whether an earlier attempt of a MULTI or a batch took the plain path, as it may at a
+//! weaker level. No log knows that request id, so the retry must be a plain batch too.
 
 use crate::api::deadline::Deadline;
 use crate::api::{Fault, InternalReply, Reply, RequestId};

@@ -192,7 +192,7 @@ fn read_many(fetches: &Fetches, keys: &[Key]) -> Reply {
     Reply::Page(Page { items, next: Token(0) })
 }
 
-/// Runs a transaction, or the MSET or DEL of a linearizable bucket. The plan has no effects yet.
+/// Runs a transaction, an MSET or a DEL. The plan has no effects yet.
 fn run_command(
     keyspace: &mut Keyspace<'_>,
     command: &Command,

@@ -13,10 +13,10 @@ use super::expiry::ExpirySchedule;
 use super::recent::RecentChanges;
 use super::stream::{ChangeStream, Changed};
 use crate::causality::{Actor, Dot, Object, PartitionClock};
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{PartitionId, Token};
 use crate::prefetch;
+use crate::shard::protocol::Seq;
 use crate::shard::protocol::ledger::Ledger;
-use crate::shard::protocol::{BATCH_LOG_BUCKET, Seq};
 use crate::shard::replica::{
     Batch, Duty, Group, Partition, Record, Records, StoredVote, Table, WriteIdentity,
 };
@@ -29,8 +29,6 @@ pub(crate) struct Partitions {
     pub(super) by_index: Vec<Option<Partition>>,
     shard: u16,
     shards: u16,
-    /// Batch logs put since the list was last taken, and whether each one now exists.
-    batch_logs: Vec<(Key, bool)>,
     /// The purge schedule for all stored records.
     pub(crate) expiring: ExpirySchedule,
     pub(crate) stream: ChangeStream,
@@ -205,9 +203,7 @@ impl Partitions {
             for entry in &record.object.entries {
                 self.newest_timestamp = self.newest_timestamp.max(entry.hlc);
             }
-            if record.key.bucket == BATCH_LOG_BUCKET {
-                self.batch_logs.push((record.key.clone(), !record.object.entries.is_empty()));
-            } else if Ledger::is_key(&record.key) {
+            if Ledger::is_key(&record.key) {
                 self.follow_ledger(record.partition, &record.object);
             }
             if record.object.is_void() {
@@ -322,16 +318,6 @@ impl Partitions {
     /// Whether anything was put since the last call.
     pub(crate) fn take_changed(&mut self) -> bool {
         mem::take(&mut self.has_changed)
-    }
-
-    #[inline]
-    pub(crate) fn has_batch_logs(&self) -> bool {
-        !self.batch_logs.is_empty()
-    }
-
-    /// The batch logs put since the last call, and whether each one now exists.
-    pub(crate) fn take_batch_logs(&mut self) -> Vec<(Key, bool)> {
-        mem::take(&mut self.batch_logs)
     }
 
     /// The partition at an [index](Self::index).

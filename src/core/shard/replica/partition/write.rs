@@ -12,7 +12,7 @@ use crate::hash::Key;
 use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::protocol::{BATCH_LOG_BUCKET, ReplicaItem, Stamp};
+use crate::shard::protocol::{ReplicaItem, Stamp};
 use crate::shard::replica::{Duty, Partition, Record, WriteIdentity};
 use crate::time::Hlc;
 
@@ -404,8 +404,7 @@ impl Partition {
         write: &Write,
         name: impl Fn() -> Option<Actor>,
     ) {
-        let may_hide = write.attempt == Attempt::Again
-            && (write.identity.is_some() || write.key.bucket == BATCH_LOG_BUCKET);
+        let may_hide = write.attempt == Attempt::Again && write.identity.is_some();
         if planted(Bug::RetryNotNoted) {
             return;
         }

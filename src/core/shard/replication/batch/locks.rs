@@ -16,14 +16,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::failover;
+use super::pre_read::late_since;
 use crate::api::deadline::Deadline;
 use crate::api::{BatchKind, Fault, Item};
 use crate::causality::{Entry, NodeId, Object, Overwrite, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{SHARDS_MAX, TIMEOUT_MS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
 use crate::shard::calls::held::Waits;
 use crate::shard::calls::{Context, Fetch, Waiting, fetch};
 use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, faults};
@@ -59,8 +58,7 @@ pub(crate) struct Address {
 #[derive(Debug)]
 struct Part {
     address: Address,
-    /// Whether these keys belong to a logged batch.
-    is_logged: bool,
+    /// Whether these keys come from a batch log, and must be written whatever their id has done.
     is_replay: bool,
     /// Changes whose keys are not locked yet, the next one last.
     left: Vec<Change>,
@@ -118,11 +116,8 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
         HoldWork::Put { given, kind, items, .. } => {
             for (partition, Item { key, value, .. }) in items {
                 let identity = given.map(|id| WriteIdentity::of_item(id, *kind, key, value));
-                match cx.requests.check_identity(key.token, identity) {
-                    Err(fault) if kind.is_owed() && is_reuse(&fault) => {
-                        sometimes!("a part of a logged batch was applied under a reused id");
-                    }
-                    checked => checked?,
+                if !matches!(kind, BatchKind::Replay(_)) {
+                    cx.requests.check_identity(key.token, identity)?;
                 }
                 let owned = cx.partitions.owned(*partition).filter(|_| cx.view.serves(*partition));
                 let owned = owned.ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
@@ -200,14 +195,6 @@ fn answer_hold(cx: &mut Context<'_>, address: Address, refusal: Option<Fault>) {
     cx.send_local(Seq(0), Message::Held { call, partition, refusal });
 }
 
-/// Whether a write was refused because its id belongs to another request.
-fn is_reuse(fault: &Fault) -> bool {
-    if planted(Bug::OwedPartRefused) {
-        return false;
-    }
-    matches!(fault, Fault::RequestIdReused { .. })
-}
-
 impl BatchLocks {
     /// Whether a batch holds keys of a partition, or is waiting for some.
     pub(crate) fn has_keys_of(&self, partition: PartitionId) -> bool {
@@ -243,8 +230,7 @@ impl BatchLocks {
         if let Err(fault) = check_part(cx, &work) {
             return answer_hold(cx, address, Some(fault));
         }
-        let is_logged = matches!(&work, HoldWork::Put { kind, .. } if kind.is_owed());
-        let is_replay = matches!(&work, HoldWork::Put { kind: BatchKind::Finish(_), .. });
+        let is_replay = matches!(&work, HoldWork::Put { kind: BatchKind::Replay(_), .. });
         let mut left: Vec<Change> = match work {
             HoldWork::Put { rid, given, attempt, kind, items } => items
                 .into_iter()
@@ -252,9 +238,9 @@ impl BatchLocks {
                     let (seen, hlc) = match kind {
                         // A replay supersedes nothing: only wall clocks could tell what it would
                         // have replaced, and they may be wrong.
-                        BatchKind::Finish(logged) => (Seen::Upto(VersionVector::new()), logged),
-                        BatchKind::Any | BatchKind::Isolated | BatchKind::Part => {
-                            let late = failover::late_since(cx, given, &key);
+                        BatchKind::Replay(logged) => (Seen::Upto(VersionVector::new()), logged),
+                        BatchKind::Any | BatchKind::Isolated => {
+                            let late = late_since(cx, given, &key);
                             let adds = cx
                                 .view
                                 .layout()
@@ -278,7 +264,7 @@ impl BatchLocks {
         };
         left.sort_unstable_by(|one, other| other.key().cmp(one.key()));
         let taken = Vec::with_capacity(left.len());
-        let part = Part { address, is_logged, is_replay, left, taken };
+        let part = Part { address, is_replay, left, taken };
         let replaced = self.parts.insert(address.batch, part);
         assert!(replaced.is_none(), "a batch asks each shard once");
         self.lock_keys(cx, address.batch);
@@ -318,12 +304,12 @@ impl BatchLocks {
                 write.done = cx.requests.earlier_attempt(token, write.identity);
                 let mut checked = cx.requests.check_identity(token, write.identity);
                 checked = check_age(cx, *partition, write, &stored, part.is_replay).and(checked);
-                if write.keeps_losers && write.done.is_none() && !part.is_logged {
+                if write.keeps_losers && write.done.is_none() {
                     let value = write.value.as_ref();
                     checked = checked.and(write.seen.check_siblings(&stored, write.rid, value));
                 }
                 if let Err(fault) = checked
-                    && !(part.is_logged && is_reuse(&fault))
+                    && !part.is_replay
                 {
                     if !is_held {
                         part.taken.push((change, stored));

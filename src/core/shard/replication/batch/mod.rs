@@ -1,22 +1,22 @@
 //! Atomic batches whose keys are all replicated on one node.
 //!
-//! The batch's leader is a replica of every key. If no such node is reachable, the batch uses a
-//! batch log (`logged.rs`) or fails with `not_one_group`. The leader's shards lock their keys in
-//! ascending order, write them as one atomic WAL group, and unlock. Every other replica is then
-//! sent the items that it owns and does the same. The batch is acknowledged when, in each replica
-//! set, as many replicas as the consistency level requires have all their items on stable storage.
+//! The batch's leader is a replica of every key. Its shards lock their keys in ascending order,
+//! write them as one atomic WAL group, and unlock. Every other replica is then sent the items that
+//! it owns and does the same. The batch is acknowledged when, in each replica set, as many replicas
+//! as the consistency level requires have all their items on stable storage.
+//!
+//! `view/plan/batches.rs` decides which batches take this path. Nearly all that have no such leader
+//! are transactions, and `parts.rs` writes the rest.
 //!
 //! Messages between the shards of a node are never lost or duplicated, and the shards crash
 //! together. So nothing here is retried, and locks need no timeout: every batch is either applied
 //! or released. If a `Release` overtakes its `Hold`, the response to the `Hold` triggers another
 //! `Release`.
 
-pub(crate) mod failover;
 pub(crate) mod locks;
-pub(crate) mod log;
-pub(crate) mod log_recovery;
-pub(crate) mod logged;
+mod parts;
 mod pre_read;
+pub(crate) mod replay;
 
 use std::collections::BTreeSet;
 
@@ -38,11 +38,11 @@ use crate::shard::calls::{
 use crate::shard::protocol::{
     CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, overloaded,
 };
-use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet, ShardView};
+use crate::shard::view::plan::possible_leaders;
+use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, ReplicaSet, ShardView};
 use crate::time::Mono;
 use locks::HOLD_REQUESTS;
-use log::Deletion;
-use logged::LoggedBatchOp;
+use parts::PartsOp;
 use pre_read::PreReads;
 
 /// A batch that the shards of this node execute together.
@@ -117,20 +117,19 @@ enum Stage {
 }
 
 /// Starts a client's batch.
-pub(crate) fn begin(
-    cx: &mut Context<'_>,
-    origin: Origin,
-    mut request: Request,
-) -> Result<(), Fault> {
-    if adds_siblings(cx.view, &request.op)
-        && let Op::Batch { kind: kind @ BatchKind::Any, .. } = &mut request.op
-    {
-        *kind = BatchKind::Isolated;
-    }
+pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: Request) -> Result<(), Fault> {
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
-    let may_be_logged = matches!(request.op, Op::Batch { kind: BatchKind::Any, .. });
-    if may_be_logged && !place.replica_set.iter().any(|&node| cx.view.reaches(node)) {
-        return LoggedBatchOp::begin(cx, origin, request, Vec::new(), &replica_sets, None);
+    if !place.replica_set.iter().any(|&node| cx.view.reaches(node))
+        && let Op::Batch { kind, .. } = request.op
+        && kind != BatchKind::Isolated
+        && !(kind == BatchKind::Any && adds_siblings(cx.view, &request.op))
+        && let parts = parts::split(cx.view, &request, kind)?
+        && parts.len() > 1
+    {
+        check_reachable(cx.view, &request, &replica_sets)?;
+        cx.check_clock(&request.op)?;
+        PartsOp::begin(cx, origin, parts);
+        return Ok(());
     }
     if place.replica_set.is_empty() {
         sometimes!("a batch was refused because no node replicates all its keys");
@@ -139,12 +138,15 @@ pub(crate) fn begin(
     let others = order::peers(cx.view, Quorum::one(&place.replica_set));
     if cx.view.me().is_some_and(|me| place.replica_set.contains(&me)) {
         check_reachable(cx.view, &request, &replica_sets)?;
-        let has_way_out = !others.is_empty() || failover::needs_log(cx.view, &request, &place);
-        if has_way_out && check_disk(cx, &request, &replica_sets).is_err() {
-            ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
-            return Ok(());
+        if let Err(fault) = check_disk(cx, &request, &replica_sets) {
+            if !others.is_empty() {
+                ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
+                return Ok(());
+            } else if has_other_path(cx, &request) {
+                return Err(fault);
+            }
         }
-        let elsewhere = has_way_out.then(|| (place, request.clone(), others));
+        let elsewhere = (!others.is_empty()).then(|| (place, request.clone(), others));
         return lead_batch(cx, origin, request, elsewhere);
     }
     if others.is_empty() {
@@ -155,41 +157,25 @@ pub(crate) fn begin(
     Ok(())
 }
 
-/// Whether a batch writes to a bucket with `allow_mult`. It must then be isolated, because a batch
-/// that is logged can no longer be refused at the sibling limit.
+/// Whether a batch writes to a bucket with `allow_mult`. It must then stay in one piece, so that
+/// it can be refused whole at the sibling limit.
 fn adds_siblings(view: &ShardView, op: &Op) -> bool {
     view.layout()
         .zip(items(op).first())
         .is_some_and(|(layout, item)| layout.allows_mult(item.key.bucket))
 }
 
-/// Starts a batch that may also delete keys, in which case it always uses a batch log.
-pub(crate) fn begin_with_deletions(
-    cx: &mut Context<'_>,
-    origin: Origin,
-    request: Request,
-    deletions: Vec<Deletion>,
-) -> Result<(), Fault> {
-    if deletions.is_empty() {
-        return begin(cx, origin, request);
-    }
-    if adds_siblings(cx.view, &request.op) {
-        return Err(Fault::NotOneGroup);
-    }
-    let written = items(&request.op).iter().map(|item| &item.key);
-    let keys = written.chain(deletions.iter().map(|deletion| &deletion.key));
-    let places: Vec<_> = keys.map(|key| cx.view.place(key)).collect::<Result<_, _>>()?;
-    Quorum::of_write(cx.view, &request, &places[0].replica_set)?;
-    let partitions = places.iter().map(|place| place.partition);
-    let replica_sets = write_sets(cx.view, Demand::of_write(&request), partitions);
-    LoggedBatchOp::begin(cx, origin, request, deletions, &replica_sets, None)
+/// Whether a request is a batch that need not wait for a sick leader, because it can be a
+/// transaction.
+pub(crate) fn has_other_path(cx: &Context<'_>, request: &Request) -> bool {
+    matches!(request.op, Op::Batch { .. }) && cx.plan_internal(request) != Path::Plain
 }
 
 /// Coordinates a batch that another node forwarded to this one.
 pub(crate) fn on_forward(
     cx: &mut Context<'_>,
     origin: Origin,
-    mut request: Request,
+    request: Request,
 ) -> Result<(), Fault> {
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
     if cx.view.me().is_none_or(|me| !place.replica_set.contains(&me)) {
@@ -197,7 +183,6 @@ pub(crate) fn on_forward(
     }
     check_reachable(cx.view, &request, &replica_sets)?;
     check_disk(cx, &request, &replica_sets)?;
-    failover::remember_as_logged(&mut request, &place);
     lead_batch(cx, origin, request, None)
 }
 
@@ -231,20 +216,19 @@ fn common_replicas(
 ) -> Result<(KeyPlacement, Vec<ReplicaSet>), Fault> {
     let keys = items(&request.op).iter().map(|item| &item.key);
     let mut replica_sets: Vec<ReplicaSet> = Vec::new();
-    let mut common: Option<(PartitionId, Vec<NodeId>)> = None;
-    for key in keys {
+    let mut first = None;
+    for key in keys.clone() {
         let KeyPlacement { partition, replica_set } = view.place(key)?;
-        let (_, nodes) = common.get_or_insert_with(|| (partition, replica_set.to_vec()));
+        first.get_or_insert(partition);
         if replica_sets.iter().all(|other| other[..] != replica_set[..]) {
-            nodes.retain(|node| replica_set.contains(node));
             Quorum::of_write(view, request, &replica_set)?;
             replica_sets.push(replica_set);
         }
     }
-    let (partition, mut nodes) =
-        common.ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
+    let partition =
+        first.ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
     let demand = Demand::of_write(request);
-    nodes.retain(|&node| !demand.is_local() || view.is_near(node));
+    let nodes = possible_leaders(view, demand, keys);
     if let Some(layout) = view.layout().filter(|layout| layout.stage().is_some()) {
         let ids = items(&request.op).iter().map(|item| item.key.token.partition(layout.partitions));
         replica_sets = write_sets(view, demand, ids);
@@ -288,15 +272,6 @@ fn lead_batch(
     request: Request,
     elsewhere: Option<(KeyPlacement, Request, Vec<NodeId>)>,
 ) -> Result<(), Fault> {
-    if let Op::Batch { items, kind: BatchKind::Finish(_) } = &request.op
-        && items.iter().any(|item| cx.view.is_misplaced(&item.key))
-    {
-        // The bucket was empty when its policy changed, so no part of this batch is stored. It was
-        // never acknowledged, and its replay drops every part.
-        let reply = Reply::BatchWritten { count: 0, isolated: false, events: Vec::new() };
-        cx.answer(origin, Seq(0), reply);
-        return Ok(());
-    }
     cx.view.check_placement(&request.op)?;
     let bucket = request.op.bucket();
     if let Err(fault) = cx.check_clock(&request.op) {
@@ -350,9 +325,7 @@ fn lead_batch(
 
 /// Fails if this many more bytes would exceed the shard's limit on batches in flight.
 fn check_room(cx: &Context<'_>, bytes: usize) -> Result<(), Fault> {
-    let logged = cx.operations.iter().map(LoggedBatchOp::bytes);
-    let under_way: usize =
-        cx.operations.iter::<BatchOp>().map(|batch| batch.bytes).chain(logged).sum();
+    let under_way: usize = cx.operations.iter::<BatchOp>().map(|batch| batch.bytes).sum();
     if under_way > 0 && under_way + bytes > BATCHES_BYTES_MAX {
         return Err(overloaded("too many batches are in progress"));
     }
@@ -627,7 +600,6 @@ impl BatchOp {
             && may_succeed_elsewhere(&fault)
             && let Some(origin) = writing.origin
             && let Some(elsewhere) = writing.elsewhere.take()
-            && (!elsewhere.2.is_empty() || failover::is_sickness(&fault))
         {
             sometimes!("a batch that was refused locally was forwarded");
             let (place, mut request, nodes) = *elsewhere;
@@ -782,7 +754,7 @@ fn item_bytes(item: &ReplicaItem) -> usize {
     item.key.bytes.len() + payloads.sum::<usize>()
 }
 
-pub(crate) fn check_duplicates(items: &[Item]) -> Result<(), Fault> {
+fn check_duplicates(items: &[Item]) -> Result<(), Fault> {
     let mut keys: Vec<&Key> = items.iter().map(|item| &item.key).collect();
     keys.sort_unstable();
     match keys.windows(2).find(|pair| pair[0] == pair[1]) {

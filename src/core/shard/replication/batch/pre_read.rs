@@ -13,7 +13,7 @@
 //! A late batch with a client's id reads at least its first key. It is left to another leader if a
 //! replica knows that id, or if no majority confirms that it is new.
 
-use super::{BatchOp, Stage, failover};
+use super::{BatchOp, Stage};
 use crate::api::deadline::Deadline;
 use crate::api::{Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};
 use crate::causality::Actor;
@@ -24,6 +24,7 @@ use crate::shard::protocol::{CallId, Nack, Origin};
 use crate::shard::replication::dedup::old_ids;
 use crate::shard::replication::write::pre_read;
 use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
+use crate::time::Hlc;
 
 /// The most reads that one batch has in flight.
 const WINDOW_MAX: usize = 128;
@@ -65,7 +66,7 @@ impl PreReads {
         let own_id = request.request_id.filter(|id| !id.is_given());
         let may_be_applied = |key| {
             own_id.is_some() && request.attempt == Attempt::Again && cx.view.orders_writes(key)
-                || failover::late_since(cx, own_id, key).is_some()
+                || late_since(cx, own_id, key).is_some()
         };
         let must_supersede = |item: &Item| {
             item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
@@ -73,7 +74,7 @@ impl PreReads {
                 || request.level != Consistency::One && cx.view.is_convergent(item.key.bucket)
         };
         // A replayed batch supersedes nothing.
-        let is_replay = matches!(kind, BatchKind::Finish(_));
+        let is_replay = matches!(kind, BatchKind::Replay(_));
         let read = items
             .iter()
             .filter(|item| may_be_applied(&item.key) || !is_replay && must_supersede(item));
@@ -158,4 +159,12 @@ fn free_window(cx: &Context<'_>) -> usize {
     };
     let taken: usize = cx.operations.iter().map(in_flight).sum();
     SHARED_READS.saturating_sub(taken).clamp(WINDOW_MIN, WINDOW_MAX)
+}
+
+/// When a batch began, if its coordinator may have turned to another leader since. Its leader then
+/// reads the key from a majority and uses this timestamp, so that it hides no later write.
+pub(super) fn late_since(cx: &Context<'_>, id: Option<RequestId>, key: &Key) -> Option<Hlc> {
+    let began_ms = id?.unix_ms_of_node()?;
+    (cx.now.unix_ms >= began_ms + BATCH_LEADER_MS && cx.view.orders_writes(key))
+        .then(|| Hlc::from_unix_ms(began_ms + 1))
 }

@@ -17,7 +17,6 @@ use crate::marks::sometimes;
 use crate::shard::calls::latency::TIMEOUT_MS_MIN;
 use crate::shard::calls::{Context, order};
 use crate::shard::protocol::{Origin, unavailable};
-use crate::shard::replica::requests::tracked_id;
 use crate::shard::replication::write::forward::ForwardOp;
 use crate::shard::replication::write::pre_read::Asked;
 use crate::shard::replication::write::{
@@ -120,7 +119,7 @@ pub(crate) fn may_be_done(cx: &Context<'_>, request: &Request, place: &KeyPlacem
 
 /// When a write's request id was made, in Unix milliseconds, if the id tells.
 pub(crate) fn created_ms(request: &Request) -> Option<u64> {
-    tracked_id(request)?.created_ms()
+    request.request_id?.created_ms()
 }
 
 /// How many other replicas must confirm that they have not applied a write: enough to intersect

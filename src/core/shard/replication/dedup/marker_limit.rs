@@ -17,7 +17,7 @@ pub(crate) fn needs_marker(request: &Request) -> bool {
     }
     request.attempt == Attempt::Again
         && request.request_id.and_then(RequestId::created_ms).is_some()
-        && !matches!(request.op, Op::Delete { .. } | Op::Batch { kind: BatchKind::Finish(_), .. })
+        && !matches!(request.op, Op::Delete { .. } | Op::Batch { kind: BatchKind::Replay(_), .. })
         && request.w.is_none()
         && matches!(request.level, Consistency::Quorum | Consistency::Strict | Consistency::Each)
 }

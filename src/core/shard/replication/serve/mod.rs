@@ -11,7 +11,6 @@ pub(crate) mod tentative;
 
 use sha2::{Digest, Sha256};
 
-use super::batch::log::is_log_of_deletes;
 use super::dedup::{old_ids, outdated};
 use super::{anti_entropy, batch, holds, undo};
 use crate::api::convergent::runs::has_runs;
@@ -440,10 +439,7 @@ fn check_merge(
     if cx.has_backlog_above(REPLICATED_BYTES_MAX) {
         return Err(Nack::Overloaded);
     }
-    let is_for_deletes = |item: &ReplicaItem| {
-        item.object.values().all(|entry| is_log_of_deletes(&item.key, &entry.payload))
-    };
-    if items.iter().all(is_for_deletes) {
+    if items.iter().all(|item| item.object.values().next().is_none()) {
         return Ok(());
     }
     // A delete may leave siblings, which bring nothing new to a replica that has seen them.

@@ -15,7 +15,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::calls::{
     CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder, Work,
 };
-use crate::shard::protocol::{BATCH_LOG_BUCKET, Message, Origin, Seq, unavailable};
+use crate::shard::protocol::{Message, Origin, Seq, unavailable};
 use crate::shard::replication::batch;
 use crate::shard::replication::dedup::old_ids;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
@@ -170,10 +170,6 @@ impl ForwardOp {
         if !last.is_waiting() || cx.view.reaches(last.node) {
             return Some(self);
         }
-        if self.is_log() {
-            // If the batch log was written, a replay will complete the batch.
-            return self.give_up(cx);
-        }
         if self.has_one_leader() {
             sometimes!("the leader of a write that returns the old value became unreachable");
             return self.give_up(cx);
@@ -201,7 +197,7 @@ impl ForwardOp {
             cx.send(Seq(0), node, message);
             // A write that returns the replaced value never fails over: a second leader would
             // return the first attempt's result.
-            let patience = if self.is_log() || self.has_one_leader() {
+            let patience = if self.has_one_leader() {
                 Patience::UntilDeadline
             } else if let Op::Batch { items, .. } = &self.request.op {
                 Patience::Batch { leader: node, batch: &self.request, keys: items.len() }
@@ -211,13 +207,10 @@ impl ForwardOp {
             self.leaders.wait(cx, patience);
             return Some(self);
         }
-        if self.is_better_logged(cx.view) {
-            self.request.left_ms = self.leaders.left_ms(now);
-            let leader = self.place.replica_set[0];
-            batch::failover::log_instead(cx, self.origin, *self.request, leader, may_be_applied);
-            return None;
-        }
-        if !self.stalled.is_empty() && !self.leaders.is_waiting() {
+        if !self.stalled.is_empty()
+            && !self.leaders.is_waiting()
+            && !batch::has_other_path(cx, &self.request)
+        {
             self.leaders.add_candidates(self.stalled.drain(..).rev());
             self.leaders.wait(cx, Patience::Fixed(STALL_PAUSE_MS));
             return Some(self);
@@ -226,27 +219,12 @@ impl ForwardOp {
         if self.leaders.is_waiting() { Some(self) } else { self.give_up(cx) }
     }
 
-    /// Whether this is a batch whose only possible leader is silent or sick.
-    fn is_better_logged(&self, view: &ShardView) -> bool {
-        let is_sick = |reply: &Reply| {
-            let Reply::Fault(fault) = reply else { return false };
-            batch::failover::is_sickness(fault)
-        };
-        self.leaders.answers().all(is_sick)
-            && batch::failover::needs_log(view, &self.request, &self.place)
-    }
-
     /// Whether a second leader would not recognise the result of the first.
     fn has_one_leader(&self) -> bool {
         if planted(Bug::ConvergentWriteFailsOver) {
             return self.request.takes();
         }
         self.request.takes() || ConvergentWrite::of(&self.request.op).is_some()
-    }
-
-    /// Whether this writes a batch log, which must never have a second leader.
-    fn is_log(&self) -> bool {
-        matches!(&self.request.op, Op::Put { key, .. } if key.bucket == BATCH_LOG_BUCKET)
     }
 
     /// Stops failing over. The outcome is unknown if a leader is still silent. Otherwise replies

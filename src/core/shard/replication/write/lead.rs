@@ -30,11 +30,10 @@ use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Fetch, fetch, log_requests};
-use crate::shard::protocol::{BATCH_LOG_BUCKET, Nack, Origin, Seq, Stamp, overloaded};
+use crate::shard::protocol::{Nack, Origin, Seq, Stamp, overloaded};
 use crate::shard::replica::{
     Condition, Duty, Partition, Seen, Table, Write, WriteIdentity, identity,
 };
-use crate::shard::replication::batch::log::{self, check_replaced, is_log_of_deletes};
 use crate::shard::replication::dedup::late_writes::{self, dated, may_be_done};
 use crate::shard::replication::dedup::{marker_limit, old_ids, outdated};
 use crate::shard::view::{KeyPlacement, Path, Quorum, Routing, plan_at_leader};
@@ -259,12 +258,10 @@ fn load(
     found: Option<Object>,
 ) -> Result<Option<Versions>, Fault> {
     let (key, value, _) = parts(&request.op);
-    let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
-    log::check_batch_log(cx, write.place.partition, log)?;
     let is_deletion = matches!(request.op, Op::Delete { .. })
         && !found.iter().flat_map(|object| &object.entries).any(Entry::is_reset);
     // A pre-read's result is stored with the local values, unless all are being deleted.
-    let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
+    let needs_value = write.done.is_some() || found.is_some() && !is_deletion;
     let is_read = needs_value || value.is_some() && must_outrank(cx, &write.place, key);
     let replaced = if is_read { None } else { replaced(cx.table, request, &write.seen) };
     let held = match replaced {
@@ -277,7 +274,6 @@ fn load(
     if let Some(found) = found {
         held = pre_read::merge_pre_read(cx, write.place.partition, key, is_deletion, held, found);
     }
-    check_replaced(&held.object, log)?;
     if write.keeps_losers && write.done.is_none() {
         let rid = request.request_id.map_or(0, RequestId::mark);
         write.seen.check_siblings(&held.object, rid, value)?;
@@ -425,7 +421,6 @@ fn removes(op: &Op, unix_ms: u64) -> bool {
             write.edit.steps().iter().all(|step| step.is_removal() || matches!(step, Edit::Read(_)))
         })
         || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
-        || matches!(op, Op::Put { key, value, .. } if is_log_of_deletes(key, value))
 }
 
 /// Validates a write's context and returns the versions that it covers.

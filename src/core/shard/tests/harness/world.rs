@@ -16,7 +16,8 @@ use super::judge::{kind, merged, required};
 use super::oracle::{Fate, Oracle};
 use super::table::MemoryTable;
 use crate::api::{
-    BucketChange, Cause, Concurrent, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext,
+    BatchKind, BucketChange, Cause, Concurrent, Consistency, Expiry, Item, OnlyIf, Op, Reply,
+    Request, WriteContext,
 };
 use crate::causality::{Actor, Dot, NodeId};
 use crate::cluster::{Health, Layout, Member, Phase, RollbackStatus, View};
@@ -772,6 +773,12 @@ impl World {
 /// A PUT with the default level.
 pub(crate) fn put(key: &Key, value: impl Into<Bytes>, context: WriteContext) -> Request {
     Request::new(Op::Put { key: key.clone(), value: value.into(), context, expiry: Expiry::Never })
+}
+
+/// A batch at `quorum`, which takes the plain path if its keys share a replica.
+pub(crate) fn plain_batch(items: Vec<Item>) -> Request {
+    let batch = Request::new(Op::Batch { items, kind: BatchKind::Any });
+    Request { level: Consistency::Quorum, ..batch }
 }
 
 /// An EXPIRE with the default level.

@@ -12,7 +12,7 @@ use crate::fuzz::scaled;
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_BYTES_MAX, PARKED_INPUTS_MAX};
 use crate::shard::protocol::{CallId, HoldWork, Input, Message, ShardId, Ticket};
-use crate::shard::tests::harness::world::{Faults, World, get, node_id, put};
+use crate::shard::tests::harness::world::{Faults, World, get, node_id, plain_batch, put};
 use crate::time::Mono;
 
 fn keys(count: usize) -> Vec<Key> {
@@ -23,7 +23,7 @@ fn keys(count: usize) -> Vec<Key> {
 fn batch(keys: &[Key], version: usize) -> Request {
     let value = |key: &Key| Bytes::from(format!("{version}:{}", key.bytes.escape_ascii()));
     let items = keys.iter().map(|key| Item::new(key.clone(), value(key))).collect();
-    Request::new(Op::Batch { items, kind: BatchKind::Any })
+    plain_batch(items)
 }
 
 fn version(value: &[u8]) -> usize {
@@ -100,7 +100,7 @@ fn the_reads_of_pipelined_batches_fit_into_the_queue_for_the_disk() {
 }
 
 #[test]
-fn replica_sets_without_a_common_node_are_refused_and_a_non_replica_forwards() {
+fn a_batch_without_a_common_node_is_isolated_and_a_non_replica_forwards() {
     // Partition p is on nodes p and p + 1 of five.
     let mut world = World::new(2, 5, 2, 2, 8, slow(0));
     let mut by_partition: BTreeMap<u16, Vec<Key>> = BTreeMap::new();
@@ -110,12 +110,13 @@ fn replica_sets_without_a_common_node_are_refused_and_a_non_replica_forwards() {
     let of = |partition: u16| by_partition[&partition][..2].to_vec();
     let apart = [of(0), of(2)].concat();
     let Op::Batch { items, .. } = batch(&apart, 1).op else { unreachable!() };
-    let isolated = Request::new(Op::Batch { items, kind: BatchKind::Isolated });
+    let op = Op::Batch { items, kind: BatchKind::Isolated };
+    let isolated = Request { level: Consistency::Quorum, ..Request::new(op) };
     let reply = world.call(0, isolated);
-    assert_eq!(reply, Reply::Fault(Fault::NotOneGroup));
+    assert!(matches!(reply, Reply::BatchWritten { count: 4, isolated: true, .. }), "{reply:?}");
     // Partitions 0, 1 and 5 share node 1; node 3 owns none of them.
     let together = [of(0), of(1), of(5)].concat();
-    let reply = world.call(3, batch(&together, 1));
+    let reply = world.call(3, batch(&together, 2));
     assert!(written(&reply, 6), "{reply:?}");
     world.heal();
     world.check_converged(&together);
@@ -413,8 +414,7 @@ fn batches_beyond_the_bound_of_a_shard_are_refused_and_one_always_fits() {
         let value = Bytes::from(vec![b'v'; BATCH_BYTES_MAX / 8 + name]);
         let items =
             (0..8).map(|index| Item::new(Key::plain(format!("{name}.{index}")), value.clone()));
-        let (items, kind) = (items.collect(), BatchKind::Any);
-        Request { left_ms: 500, is_timeout_chosen: true, ..Request::new(Op::Batch { items, kind }) }
+        Request { left_ms: 500, is_timeout_chosen: true, ..plain_batch(items.collect()) }
     };
     let tickets: Vec<Ticket> = (0..5).map(|name| world.ask(0, 0, large(name))).collect();
     let refused = |world: &World, ticket: &Ticket| {

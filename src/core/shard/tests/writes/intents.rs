@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::api::transaction::Statement;
 use crate::api::{
-    BatchKind, Command, Consistency, Expiry, Item, Op, Outcome, Reply, Request, SnapshotAction,
+    Command, Consistency, Expiry, Item, Op, Outcome, Reply, Request, SnapshotAction,
     SnapshotRequest, WriteContext,
 };
 use crate::cluster::{Layout, qualified_zone};
@@ -15,7 +15,7 @@ use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::EXPIRED_KEPT_MS;
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, commands};
-use crate::shard::tests::harness::world::{Faults, World, delete, get, put};
+use crate::shard::tests::harness::world::{Faults, World, delete, get, plain_batch, put};
 use crate::shard::{Ledger, Ticket};
 
 const PARTITIONS: u16 = 8;
@@ -210,7 +210,7 @@ fn a_count_outlasts_a_transaction_that_takes_all_its_time() {
 #[test]
 fn a_quorum_write_is_acknowledged_after_the_transaction_even_if_that_only_read_its_key() {
     let items = vec![Item::new(locked(), "7"), Item::new(key_in(4, "free"), "8")];
-    let batch = Request::new(Op::Batch { items, kind: BatchKind::Any });
+    let batch = plain_batch(items);
     for (replicas, shards, line) in [(1, 1, "INCR"), (2, 1, "GET"), (3, 1, "GET"), (3, 3, "INCR")] {
         for write in [set("7"), batch.clone()] {
             let mut world = commit(cluster(replicas, shards), &[line]);

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::api::{
-    BatchKind, Command, Consistency, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext,
-};
+use crate::api::{Command, Consistency, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext};
 use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{Key, PartitionId};
 use crate::limits::EXPIRED_KEPT_MS;
 use crate::shard::protocol::{CallId, Input, Message, Output, ReadAnswer};
-use crate::shard::tests::harness::world::{Faults, World, delete, expire, get, node_id, put};
+use crate::shard::tests::harness::world::{
+    Faults, World, delete, expire, get, node_id, plain_batch, put,
+};
 
 /// Sites of three nodes, with a counter of 1.
 fn world(sites: usize, seed: u64) -> World {
@@ -66,7 +66,7 @@ fn writes() -> [(Request, Option<&'static str>); 5] {
     let (context, expiry) = (WriteContext::Known, Expiry::After(1_000));
     let batch = |expiry| {
         let items = vec![Item { expiry, ..Item::new(counter(), "7") }];
-        Request::new(Op::Batch { items, kind: BatchKind::Any })
+        plain_batch(items)
     };
     [
         (delete(&counter()), None),

@@ -6,7 +6,7 @@ use crate::api::{BatchKind, Consistency, Expiry, Item, Op, Reply, Request, Write
 use crate::causality::Entry;
 use crate::hash::Key;
 use crate::shard::tests::LEVELS;
-use crate::shard::tests::harness::world::{Faults, World, get, put};
+use crate::shard::tests::harness::world::{Faults, World, get, plain_batch, put};
 use crate::time::Mono;
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
@@ -134,7 +134,7 @@ fn a_batch_whose_pre_read_loses_its_majority_is_refused() {
     let mut world = with_a_stale_replica(&key);
     world.cut.extend([(0, 1), (0, 2)]);
     let items = vec![Item { expiry: HOUR, ..Item::new(key.clone(), "new") }];
-    let ticket = world.ask(0, 0, Request::new(Op::Batch { items, kind: BatchKind::Any }));
+    let ticket = world.ask(0, 0, plain_batch(items));
     world.run_until(world.now.mono.plus_ms(10));
     world.publish();
     // The majority is back before a write could be durable, and would acknowledge it.

@@ -8,7 +8,7 @@ use crate::api::{
 };
 use crate::hash::Key;
 use crate::shard::protocol::{CallId, Input, Message};
-use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};
+use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, plain_batch, put};
 
 pub(crate) const CALM: Faults =
     Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
@@ -114,7 +114,7 @@ fn a_batch_that_is_sent_again_writes_nothing_new() {
     let mut world = World::new(1, 3, 2, 3, 8, CALM);
     let keys: Vec<Key> = (0..8).map(|number| Key::plain(format!("k{number}"))).collect();
     let items = keys.iter().map(|key| Item::new(key.clone(), "1")).collect();
-    let request = with_id(9, Request::new(Op::Batch { items, kind: BatchKind::Any }));
+    let request = with_id(9, plain_batch(items));
     assert!(matches!(world.call(0, request.clone()), Reply::BatchWritten { count: 8, .. }));
     world.run();
     world.call(1, put(&keys[3], "2", WriteContext::Known));
@@ -264,8 +264,7 @@ fn a_retried_batch_leaves_later_writes_intact() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     let items = vec![Item::new(key.clone(), "1")];
-    let batch = Op::Batch { items, kind: BatchKind::Any };
-    let request = with_id(9, Request::new(batch));
+    let request = with_id(9, plain_batch(items));
     world.call(0, request.clone());
     world.run();
     world.call(1, put(&key, "2", WriteContext::Known));
@@ -284,8 +283,7 @@ fn concurrent_attempts_of_a_batch_apply_once() {
     let mut world = three_nodes();
     let key = Key::plain("k");
     let items = vec![Item::new(key.clone(), "1")];
-    let batch = Op::Batch { items, kind: BatchKind::Any };
-    let request = with_id(9, Request::new(batch));
+    let request = with_id(9, plain_batch(items));
     let attempts = [world.ask(0, 0, request.clone()), world.ask(0, 0, request)];
     world.run();
     for ticket in attempts {

@@ -68,7 +68,7 @@ pub(crate) fn plan_order<'a>(
 
 /// Whether the level in effect is `strict`, and no number of replicas weakens it.
 #[inline]
-fn is_strict(request: &Request, bucket: BucketId, layout: &Layout) -> bool {
+pub(super) fn is_strict(request: &Request, bucket: BucketId, layout: &Layout) -> bool {
     let policy = request.by_policy.then(|| layout.buckets.policy_in_effect(bucket));
     let (level, numbers) = policy.map_or((request.level, [request.r, request.w]), |policy| {
         (policy.level, [request.r.or(policy.r), request.w.or(policy.w)])
@@ -85,6 +85,9 @@ pub(crate) fn plan_isolation(
     transaction: Option<&Transaction>,
     layout: &Layout,
 ) -> Isolation {
+    if super::batches::are_isolated_deletes(requests, layout) {
+        return Isolation::OneRequest;
+    }
     let mut keys = requests.iter().filter_map(|request| request.op.key());
     let Some(first) = keys.next().filter(|key| !layout.is_convergent(key.bucket)) else {
         return Isolation::None;

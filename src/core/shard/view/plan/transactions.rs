@@ -7,18 +7,20 @@
 //! | in a convergent bucket | at a replica of each key |
 //! | within one partition, unless its coordinator has listed keys | the log of that partition |
 //! | conditional, too large for a batch, or in a linearizable bucket | across partitions |
-//! | with a request id, and deletes | across partitions |
-//! | at a level that asks no majority | a batch, which is atomic but not isolated |
+//! | with deletes | across partitions |
+//! | at a level that asks no majority, if a replica of all its keys can lead it | a plain batch |
 //! | with a request id | across partitions, unless an earlier attempt was a batch |
 //! | otherwise | across partitions |
 //!
 //! A script may use keys that it has not declared. It then moves from its coordinator to a log, or
 //! from one log to several.
 
+use super::batches::plan_plain;
 use crate::api::size::Size;
 use crate::api::transaction::Wait;
 use crate::api::{Request, RequestId, Transaction};
 use crate::cluster::Layout;
+use crate::hash::PartitionId;
 use crate::redis::eval::keys_to_read;
 use crate::redis::transaction::{has_only_scripts, is_unconditional};
 use crate::shard::view::{Demand, ShardView};
@@ -31,8 +33,7 @@ pub(crate) enum TransactionPath {
     Keyless,
     Convergent,
     Log,
-    /// At its coordinator, which writes the result as a batch. A batch refuses to delete under a
-    /// request id.
+    /// At its coordinator, which writes the result as a plain batch.
     Batch,
     /// By two-phase commit among the logs of its partitions.
     Spanning,
@@ -52,9 +53,10 @@ pub(crate) enum AttemptPath {
 pub(crate) fn plan_transaction(
     transaction: &Transaction,
     request: &Request,
-    layout: &Layout,
+    view: &ShardView,
     unix_ms: u64,
 ) -> TransactionPath {
+    let layout = view.layout().expect("a transaction begins with a layout");
     let bucket = transaction.bucket.id();
     if let Some(wait) = transaction.wait {
         TransactionPath::Blocking(wait)
@@ -68,7 +70,7 @@ pub(crate) fn plan_transaction(
         && !Size::of_transaction(transaction).exceeds_batch()
         && is_unconditional(transaction)
     {
-        plan_unconditional(transaction, request, layout, unix_ms)
+        plan_unconditional(transaction, request, view, unix_ms)
     } else {
         TransactionPath::Spanning
     }
@@ -78,19 +80,20 @@ pub(crate) fn plan_transaction(
 fn plan_unconditional(
     transaction: &Transaction,
     request: &Request,
-    layout: &Layout,
+    view: &ShardView,
     unix_ms: u64,
 ) -> TransactionPath {
-    let replicas = layout.replica_set(transaction.keys[0].token.partition(layout.partitions));
-    let needs_majority = Demand::of_write(request).needs_majority(replicas.len());
-    let Some(id) = request.request_id else {
-        return if needs_majority { TransactionPath::Spanning } else { TransactionPath::Batch };
-    };
-    match keys_to_read(transaction, unix_ms) {
-        Ok(deleted) if !deleted.is_empty() => TransactionPath::Spanning,
-        Ok(_) if needs_majority => TransactionPath::SpanningUnlessBatch(id),
+    let replicas = view.replicas(PartitionId(0)).len();
+    let may_be_plain = !Demand::of_write(request).needs_majority(replicas)
+        && plan_plain(request, transaction.keys.iter(), view).is_some();
+    if !may_be_plain && request.request_id.is_none() {
+        return TransactionPath::Spanning;
+    }
+    match (keys_to_read(transaction, unix_ms), request.request_id) {
+        (Ok(deleted), _) if !deleted.is_empty() => TransactionPath::Spanning,
+        (Ok(_), Some(id)) if !may_be_plain => TransactionPath::SpanningUnlessBatch(id),
         // If the commands abort, a batch reports that without sending a message.
-        Ok(_) | Err(_) => TransactionPath::Batch,
+        (Ok(_) | Err(_), _) => TransactionPath::Batch,
     }
 }
 

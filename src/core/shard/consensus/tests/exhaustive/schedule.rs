@@ -11,7 +11,7 @@ use super::super::{counter, increment, pass};
 use super::model::{Call, History, Shown, Write};
 use crate::api::flush::DeleteOld;
 use crate::api::{
-    BatchKind, Command, Condition, Consistency, Expiry, Item, OnlyIf, Op, Outcome, Reply, Request,
+    Command, Condition, Consistency, Expiry, Item, OnlyIf, Op, Outcome, Reply, Request,
     WriteContext,
 };
 use crate::causality::{Cutoff, Object, reconcile};
@@ -19,7 +19,9 @@ use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::{Input, Message, Ticket};
 use crate::shard::replica::Keys;
 use crate::shard::replication::holds::delays_read;
-use crate::shard::tests::harness::world::{Faults, World, delete, expire, node_id, put};
+use crate::shard::tests::harness::world::{
+    Faults, World, delete, expire, node_id, plain_batch, put,
+};
 use crate::time::{Hlc, Mono};
 
 const TTL_MS: u64 = 3_600_000;
@@ -240,9 +242,7 @@ fn request(write: Write, value: u64) -> Request {
     let mut request = match write {
         Write::Set => put(&key, value, context),
         Write::SetWithTtl => Request::new(Op::Put { key, value, context, expiry }),
-        Write::Batch => {
-            Request::new(Op::Batch { items: vec![Item::new(key, value)], kind: BatchKind::Any })
-        }
+        Write::Batch => plain_batch(vec![Item::new(key, value)]),
         Write::Increment => increment(),
         Write::Delete => Request { previous: true, ..delete(&key) },
         Write::Flush => {
