@@ -25,6 +25,9 @@ const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
 /// Arguments of `import`.
 #[derive(Args, Debug)]
+#[command(mut_arg("level", |it| {
+    it.help("Write consistency level [default: the bucket's; quorum for strict, unless --follow]")
+}))]
 #[command(after_long_help = "\
 FILE holds JSON Lines, a JSON array, one JSON object of keys and values, CSV, TSV, or an RDB file of
 Redis or Valkey. It may be compressed with gzip, and in UTF-8 or UTF-16.

@@ -21,7 +21,7 @@ use crate::tools::restore::{self, Counts, Selection};
 /// Arguments of `backup restore`.
 #[derive(Args, Debug)]
 #[command(mut_arg("level", |it| {
-    it.env(None).help("Write consistency level [default: strict, or each with sites]")
+    it.env(None).help("Write consistency level [default: quorum, or each with sites]")
 }))]
 #[command(mut_arg("bucket", |it| {
     it.env(None).help("Restore only this bucket, such as db1 [default: all]")

@@ -7,6 +7,7 @@ mod file;
 mod fuzz;
 mod groups;
 pub(crate) mod input;
+mod levels;
 mod parts;
 mod pipeline;
 mod rdb;
@@ -39,6 +40,7 @@ pub(crate) use check::{ExtraKeys, Policy};
 use databases::Databases;
 use file::{File, Opened};
 use input::Input;
+use levels::Levels;
 use pipeline::{Pipeline, Tally};
 pub(crate) use record::Form;
 use remote::{CutOver, Remote, Url};
@@ -106,8 +108,13 @@ impl Import<'_> {
             None => self.open_file(host, &mut reader)?,
         };
         let existing = self.existing_keys(&origin);
-        let mut pipeline =
-            Pipeline::new(client, &self.level, usize::from(self.connections), existing);
+        // The changes that follow a copy must keep their order.
+        let levels = if self.is_followed() {
+            Levels::ordered(&self.level)
+        } else {
+            Levels::unordered(&mut reader, &self.level)
+        };
+        let mut pipeline = Pipeline::new(client, &levels, usize::from(self.connections), existing);
         let is_redis = self.server.as_ref().is_some_and(|server| server.url.is_redis);
         let lists_keys = matches!(origin, Origin::Rdb(_)) || is_redis;
         if lists_keys {

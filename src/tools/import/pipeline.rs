@@ -18,8 +18,9 @@ use peerage_core::hash;
 use super::check::{Action, Contents, Current, ExistingKeys, key_of};
 use super::databases::about;
 use super::groups::{Groups, Label};
+use super::levels::Levels;
 use super::parts::{self, Outcome, Unfinished};
-use crate::tools::client::{Client, WriteLevel, retry};
+use crate::tools::client::{Client, retry};
 use crate::tools::failure::Failure;
 use crate::tools::host::Progress;
 use crate::tools::json_lines::Line;
@@ -84,7 +85,7 @@ pub(crate) struct Stop {
 pub(crate) struct Pipeline<'a> {
     /// Template for the lanes' clients; lane n starts at node n modulo the node count.
     client: &'a Client,
-    level: &'a WriteLevel,
+    levels: &'a Levels,
     lanes: usize,
     shared: Shared,
 }
@@ -148,11 +149,11 @@ impl<'a> Pipeline<'a> {
     /// A pipeline of `lanes` connections with the settings of `client`.
     pub(super) fn new(
         client: &'a Client,
-        level: &'a WriteLevel,
+        levels: &'a Levels,
         lanes: usize,
         existing: ExistingKeys,
     ) -> Self {
-        Self { client, level, lanes, shared: Shared { existing, ..Shared::default() } }
+        Self { client, levels, lanes, shared: Shared { existing, ..Shared::default() } }
     }
 
     /// Declares the keys distinct and their order free. Failures are reported at once, by key.
@@ -174,7 +175,7 @@ impl<'a> Pipeline<'a> {
                 let (sender, receiver) = sync_channel(CHUNKS_WAITING_MAX);
                 senders.push(sender);
                 let client = self.client.fork(index)?;
-                let lane = Lane { index, level: self.level, shared, progress, client };
+                let lane = Lane { index, levels: self.levels, shared, progress, client };
                 scope.spawn(move || lane.run(&receiver));
             }
             let chunks = (0..lanes).map(|_| (Vec::new(), 0)).collect();
@@ -335,7 +336,7 @@ impl Feed<'_> {
 /// A worker that sends its chunks over one connection at a time.
 struct Lane<'a> {
     index: usize,
-    level: &'a WriteLevel,
+    levels: &'a Levels,
     shared: &'a Shared,
     progress: &'a Progress,
     client: Client,
@@ -406,8 +407,11 @@ impl Lane<'_> {
 
     /// What the key of each record holds, if it is protected; `None` after an abort.
     fn read_keys(&mut self, items: &[Item]) -> Option<Vec<Result<Option<Current>, String>>> {
-        let (level, existing) = (self.level.as_read(), &self.shared.existing);
-        let address = |call, index: usize| level.apply(in_bucket(call, &items[index].write));
+        let (levels, existing) = (self.levels, &self.shared.existing);
+        let address = |call, index: usize| {
+            let line = &items[index].write;
+            levels.of(line).as_read().apply(in_bucket(call, line))
+        };
         let key = |index: usize| &items[index].write.record.key[..];
         let mut found = vec![Ok(None); items.len()];
         let round = |lane: &mut Self, indexes: Vec<usize>| {
@@ -466,7 +470,8 @@ impl Lane<'_> {
         item: &Item,
     ) -> Option<Unfinished> {
         let (line, existing) = (&item.write, &self.shared.existing);
-        let address = |call| self.level.apply(addressed(call, line, self.progress.elapsed()));
+        let address =
+            |call| self.levels.of(line).apply(addressed(call, line, self.progress.elapsed()));
         match parts::send(&mut self.client, before, protected, (item.line, line), &address) {
             Ok(Outcome::Unfinished(unfinished)) => return Some(unfinished),
             Ok(Outcome::Stored(contents)) => self.count_stored(line, contents.as_ref()),
@@ -582,7 +587,7 @@ impl Lane<'_> {
         let now = self.progress.elapsed();
         let calls: Vec<Call> = items
             .iter()
-            .map(|it| self.level.apply(addressed(write(&it.write), &it.write, now)))
+            .map(|it| self.levels.of(&it.write).apply(addressed(write(&it.write), &it.write, now)))
             .collect();
         self.client.pipeline(&calls).into_iter().map(judge).collect()
     }
@@ -677,9 +682,9 @@ mod tests {
 
     fn run(addrs: &[String], lanes: usize, records: &[(&str, &str)]) -> Tally {
         let client = Sockets::new(addrs, None).unwrap().into_client();
-        let level = WriteLevel::default();
+        let levels = Levels::default();
         let policy = Policy { replaces: true, ..Policy::default() };
-        let pipeline = Pipeline::new(&client, &level, lanes, ExistingKeys::new(policy, 0, false));
+        let pipeline = Pipeline::new(&client, &levels, lanes, ExistingKeys::new(policy, 0, false));
         let progress = test_host().progress("import", None);
         let give = |feed: &mut Feed<'_>| {
             for (line, (key, value)) in (1..).zip(records) {
@@ -785,10 +790,10 @@ mod tests {
         let (listener, addr) = listen();
         let (shared, asked) = (Shared::default(), Asked::default());
         let progress = test_host().progress("import", None);
-        let (client, level) =
-            (Sockets::new(&[addr], None).unwrap().into_client(), WriteLevel::default());
+        let (client, levels) =
+            (Sockets::new(&[addr], None).unwrap().into_client(), Levels::default());
         let mut lane =
-            Lane { index: 0, level: &level, shared: &shared, progress: &progress, client };
+            Lane { index: 0, levels: &levels, shared: &shared, progress: &progress, client };
         let record = Record { key: "a".into(), value: "1".into() };
         let item =
             Item { line: 1, write: Line::checked(record, None, None).unwrap(), unknown: false };

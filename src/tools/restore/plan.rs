@@ -70,7 +70,7 @@ impl Plan {
             value_bytes_max = value_bytes_max.min(limit.unwrap_or(u64::MAX));
         }
         // After a write to a majority, a read at `local` may still find the old value.
-        let default = if status.sites.len() > 1 { Consistency::Each } else { Consistency::Strict };
+        let default = if status.sites.len() > 1 { Consistency::Each } else { Consistency::Quorum };
         Ok(Self {
             status,
             selection,
