@@ -153,6 +153,7 @@ pub const NAMES: &[&str] = &[
     "a timestamp too far ahead was not adopted",
     "a tentative write was outranked",
     "a SET was stamped again",
+    "a run of SETs was withdrawn",
     "a read waited for a tentative write",
     "a tentative write was left unconfirmed",
     "a read wrote an unconfirmed value back and read again",

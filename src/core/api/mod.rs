@@ -203,6 +203,10 @@ pub enum BatchKind {
     /// The batch of a batch log, which an earlier release wrote at this time. Newer values are not
     /// replaced.
     Replay(Hlc),
+    /// Pipelined SETs. If the outcome is unknown, some may have been applied without the others.
+    Run,
+    /// A run at its keys' only replica.
+    LoneRun,
 }
 
 /// The parameters for one page of a scan.

@@ -184,6 +184,11 @@ impl Parked {
         self.queues.get(&token).is_some_and(|queue| queue.held)
     }
 
+    /// Whether any input waits for this token.
+    pub(crate) fn has_inputs(&self, token: Token) -> bool {
+        self.queues.get(&token).is_some_and(|queue| !queue.inputs.is_empty())
+    }
+
     /// Blocks a token until its record has been read from disk.
     pub(super) fn await_record(&mut self, token: Token) {
         let queue = self.queues.entry(token).or_default();

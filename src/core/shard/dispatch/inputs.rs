@@ -285,8 +285,8 @@ impl Features {
             | Message::OutcomeReply { call, .. }
             | Message::Held { call, .. }
             | Message::Applied { call, .. } => self.on_answer(cx, from, call, message),
-            Message::ReplicateBatch { call, left_ms, items, .. } => {
-                batch::on_replicate(cx, from, call, left_ms, items);
+            Message::ReplicateBatch { call, left_ms, items, is_tentative, .. } => {
+                batch::on_replicate(cx, (from, call), left_ms, items, is_tentative);
             }
             Message::Hold { call, partition, batch, work } => {
                 self.locks.on_hold(cx, from, Address { call, partition, batch }, work);
@@ -294,7 +294,9 @@ impl Features {
             Message::Apply { call, batch, parts, .. } => {
                 self.locks.on_apply(cx, from, call, batch, parts);
             }
-            Message::Release { batch, .. } => self.locks.on_release(cx, from, batch),
+            Message::Release { batch, verdict, .. } => {
+                self.locks.on_release(cx, from, batch, verdict);
+            }
             Message::Consensus(envelope) => self.on_consensus(cx, from, envelope),
             Message::Page { .. } => self.pages.begin(cx, from, message, false),
             Message::Count { call, partition, bucket } => {

@@ -9,7 +9,7 @@ use crate::shard::calls::operations::AnyOperation;
 use crate::shard::calls::{Context, Event, OperationId, Responder};
 use crate::shard::features::flush::UnfinishedFlushes;
 use crate::shard::features::{IndexFeed, Journal, Redis};
-use crate::shard::protocol::{CallId, Message, Seq};
+use crate::shard::protocol::{CallId, Message, Seq, Verdict};
 use crate::shard::replication::dedup::old_ids;
 use crate::shard::replication::{AntiEntropy, ContentCheck, Hints};
 
@@ -97,6 +97,6 @@ fn on_stray_answer(cx: &mut Context<'_>, from: NodeId, id: OperationId, message:
         && cx.view.is_me(from)
     {
         let batch = cx.operations.call(id, 0).0;
-        cx.send_local(Seq(0), Message::Release { partition, batch });
+        cx.send_local(Seq(0), Message::Release { partition, batch, verdict: Verdict::Refused });
     }
 }

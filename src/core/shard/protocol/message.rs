@@ -175,12 +175,14 @@ pub enum Message {
         /// The items to replicate; empty if the work was a merge.
         items: Vec<(PartitionId, ReplicaItem)>,
     },
-    /// Releases the locks of an aborted batch.
+    /// Releases the locks of an aborted batch, or of a run that has its verdict.
     Release {
         /// A partition of the destination shard.
         partition: PartitionId,
         /// The batch's id within this node.
         batch: u64,
+        /// What has become of the batch. A shard answers the withdrawal of a run with `Applied`.
+        verdict: Verdict,
     },
     /// Anti-entropy: the sender's clock for a partition. All events in it are durable at the
     /// sender.
@@ -326,6 +328,8 @@ pub enum Message {
         left_ms: u32,
         /// The objects to merge, atomically.
         items: Vec<(PartitionId, ReplicaItem)>,
+        /// Whether the receiver refuses them all unless each value wins there.
+        is_tentative: bool,
     },
     /// Acknowledges replicated items as durable, or refuses them.
     #[serde(skip)]
@@ -499,6 +503,19 @@ pub enum HoldWork {
     },
     /// Merge the objects of another node's batch.
     Merge(Vec<(PartitionId, ReplicaItem)>),
+    /// Like `Merge`, for another node's run, which this replica may refuse.
+    Accept(Vec<(PartitionId, ReplicaItem)>),
+}
+
+/// What has become of a batch whose keys are still locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// A peer has stored it.
+    Accepted,
+    /// No peer will ever store it.
+    Refused,
+    /// A peer may yet store it.
+    Unknown,
 }
 
 impl Message {

@@ -60,7 +60,9 @@ pub(crate) fn on_receive(
     let Relay { partition, left_ms, payload, .. } = relay;
     let message = match payload {
         Payload::Items(items, cause) => Message::merge(call, partition, left_ms, items, cause),
-        Payload::Batch(items) => Message::ReplicateBatch { call, partition, left_ms, items },
+        Payload::Batch(items) => {
+            Message::ReplicateBatch { call, partition, left_ms, items, is_tentative: false }
+        }
     };
     Some((asker, message))
 }

@@ -1,9 +1,9 @@
-//! A SET at `strict` wins over every earlier one, whatever the clocks say.
+//! A SET at `strict` wins over every earlier one, whatever the clocks say, and so does a run.
 
 use std::fmt::Display;
 
 use super::harness::world::{Faults, World, get, node_id, put};
-use crate::api::{Cause, Outcome, Reply, Request, RequestId, WriteContext};
+use crate::api::{BatchKind, Cause, Item, Op, Outcome, Reply, Request, RequestId, WriteContext};
 use crate::hash::Key;
 use crate::shard::protocol::{Input, Message};
 
@@ -156,5 +156,80 @@ fn a_hot_key_starves_no_reader_and_no_writer() {
             let reply = &world.replies[&ticket];
             assert!(!matches!(reply, Reply::Fault(_)), "seed {seed}: {reply:?}");
         }
+    }
+}
+
+fn keys() -> [Key; 4] {
+    ["a", "b", "c", "d"].map(Key::plain)
+}
+
+/// Pipelined SETs of four keys, whose values begin with `name`.
+fn run(name: impl Display) -> Request {
+    let item = |(index, key)| Item::new(key, format!("{name}-{index}"));
+    let items = keys().into_iter().enumerate().map(item).collect();
+    Request::new(Op::Batch { items, kind: BatchKind::Run })
+}
+
+/// The name of the run whose values a node shows. The harness judges no read of the log's values.
+fn shown_run(world: &mut World, node: usize) -> String {
+    let names = keys().map(|key| {
+        let object = world.table(node, &key).holds(&key);
+        let value = object.winner().unwrap().payload.escape_ascii().to_string();
+        value.split('-').next().unwrap().to_owned()
+    });
+    assert!(names.iter().all(|name| *name == names[0]), "{names:?}");
+    names[0].clone()
+}
+
+fn world_of_runs(seed: u64, shards: u16) -> World {
+    let faults = Faults { delay_us: 300, sync_us: 300, doubled: 20, ..Faults::default() };
+    World::new(seed, 3, shards, 3, 4, faults)
+}
+
+#[test]
+fn an_uncontended_run_needs_no_log() {
+    let mut world = world_of_runs(1, 2);
+    assert!(world.call(0, run("only")).has_written());
+    pass(&mut world, 5);
+    for node in 0..3 {
+        assert_eq!(shown_run(&mut world, node), "only");
+        for key in keys() {
+            assert!(world.table(node, &key).holds(&key).dots().all(|dot| !dot.actor.is_log()));
+        }
+    }
+}
+
+#[test]
+fn a_run_that_loses_on_one_key_is_withdrawn_and_becomes_a_transaction() {
+    for (seed, shards) in (0..6).zip([1, 2, 3].into_iter().cycle()) {
+        let mut world = world_of_runs(seed, shards);
+        assert!(world.call(2, run("old")).has_written());
+        pass(&mut world, 5);
+        (world.nodes[0].skew_ms, world.loses_syncs) = (HOUR_MS, true);
+        world.cut.insert((0, 2));
+        assert!(world.call(0, put(&keys()[2], "fast", WriteContext::Known)).has_written());
+        pass(&mut world, 5);
+        world.cut.clear();
+        let reply = world.call(2, run("new"));
+        assert!(reply.has_written(), "{reply:?}");
+        world.loses_syncs = false;
+        pass(&mut world, 5_000);
+        for node in 0..3 {
+            assert_eq!(shown_run(&mut world, node), "new");
+        }
+    }
+}
+
+#[test]
+fn concurrent_runs_through_all_nodes_succeed_and_leave_the_values_of_one() {
+    for (seed, shards) in (0..8).zip([1, 2].into_iter().cycle()) {
+        let mut world = world_of_runs(seed, shards);
+        let tickets: Vec<_> = (0..9).map(|number| world.ask(number % 3, 0, run(number))).collect();
+        pass(&mut world, 5_000);
+        for ticket in tickets {
+            assert!(world.replies[&ticket].has_written(), "{:?}", world.replies[&ticket]);
+        }
+        let name = shown_run(&mut world, 0);
+        assert_eq!([shown_run(&mut world, 1), shown_run(&mut world, 2)], [name.clone(), name]);
     }
 }

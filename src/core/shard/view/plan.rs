@@ -48,7 +48,10 @@ use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::{NodeId, Object};
 use crate::hash::Key;
 use crate::planted::{Bug, planted};
-pub(crate) use batches::{is_isolated_write, plan_as_transaction, plan_in_logs, possible_leaders};
+pub(crate) use batches::{
+    is_isolated_write, is_lone_replica, may_be_run, plan_as_transaction, plan_in_logs,
+    possible_leaders,
+};
 pub(crate) use calls::{Isolation, Order, may_share_log, plan_isolation, plan_order, resolve_read};
 pub(crate) use transactions::{
     AttemptPath, TransactionPath, is_spanning_script, may_wait_across_partitions, plan_attempt,

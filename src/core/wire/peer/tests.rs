@@ -317,7 +317,13 @@ impl Draw {
             }
             2 => {
                 let items = self.list(Self::placed_item);
-                Message::ReplicateBatch { call, partition, left_ms, items }
+                Message::ReplicateBatch {
+                    call,
+                    partition,
+                    left_ms,
+                    items,
+                    is_tentative: self.below(2) == 0,
+                }
             }
             3 => {
                 let (key, full_up_to) = (self.key(), self.small());
@@ -341,7 +347,11 @@ impl Draw {
             6 => Message::Explain { call, partition, key: self.key() },
             7 => Message::Hold { call, partition, batch: self.number(), work: self.work() },
             8 => Message::Apply { call, partition, batch: self.number(), parts: self.0.random() },
-            9 => Message::Release { partition, batch: self.number() },
+            9 => Message::Release {
+                partition,
+                batch: self.number(),
+                verdict: Verdict::Refused,
+            },
             10 => Message::CompareKeys { partition },
             _ => {
                 let clock = self.maybe(Self::partition_clock);

@@ -96,8 +96,9 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
             out.put_u8(u8::from(*repair) | cause.code() << 1 | u8::from(*is_tentative) << 7);
             put_list(out, items, put_item);
         }
-        Message::ReplicateBatch { call, partition, left_ms, items } => {
+        Message::ReplicateBatch { call, partition, left_ms, items, is_tentative } => {
             start(kind::REPLICATE_BATCH, *call, *left_ms, out);
+            out.put_u8((*is_tentative).into());
             out.put_u16_le(partition.0);
             put_list(out, items, |out, (partition, item)| {
                 out.put_u16_le(partition.0);
@@ -153,10 +154,10 @@ pub(super) fn take(header: Header, reader: &mut Reader) -> Option<Message> {
             Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause }
         }
         kind::REPLICATE_BATCH => {
-            let partition = take_partition(reader)?;
+            let (is_tentative, partition) = (reader.flag()?, take_partition(reader)?);
             let items =
                 reader.list(|reader| Some((take_partition(reader)?, take_item(reader)?)))?;
-            Message::ReplicateBatch { call, partition, left_ms, items }
+            Message::ReplicateBatch { call, partition, left_ms, items, is_tentative }
         }
         kind::REPLICATE_ACK => {
             let refusal = match reader.u8()? {
@@ -369,6 +370,8 @@ fn put_batch_kind(out: &mut BytesMut, kind: BatchKind) {
     match kind {
         BatchKind::Any => out.put_u8(0),
         BatchKind::Isolated => out.put_u8(1),
+        BatchKind::Run => out.put_u8(3),
+        BatchKind::LoneRun => out.put_u8(4),
         BatchKind::Replay(logged) => {
             out.put_u8(2);
             out.put_u64_le(logged.0);
@@ -380,6 +383,8 @@ fn take_batch_kind(reader: &mut Reader) -> Option<BatchKind> {
     Some(match reader.u8()? {
         0 => BatchKind::Any,
         1 => BatchKind::Isolated,
+        3 => BatchKind::Run,
+        4 => BatchKind::LoneRun,
         2 => BatchKind::Replay(Hlc(reader.u64()?)),
         _ => return None,
     })

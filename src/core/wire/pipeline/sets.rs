@@ -103,7 +103,7 @@ impl Sets<'_> {
                 Some(Item { key, value, expiry })
             };
             let items = self.last.values().filter_map(item).collect();
-            request.op = Op::Batch { items, kind: BatchKind::Any };
+            request.op = Op::Batch { items, kind: BatchKind::Run };
         }
         (Run { members: self.members, form: Form::Sets(self.values) }, request)
     }

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::pre_read::late_since;
+use super::run::{self, OpenKey};
 use crate::api::deadline::Deadline;
 use crate::api::{BatchKind, Fault, Item};
 use crate::causality::{Entry, NodeId, Object, Overwrite, VersionVector};
@@ -25,7 +26,7 @@ use crate::limits::{SHARDS_MAX, TIMEOUT_MS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::held::Waits;
 use crate::shard::calls::{Context, Fetch, Waiting, fetch};
-use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, faults};
+use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, Verdict, faults};
 use crate::shard::replica::{
     Duty, Group, Record, Records, Seen, Write, WriteEffect, WriteIdentity,
 };
@@ -41,6 +42,8 @@ pub(crate) const HOLD_REQUESTS: usize = SHARDS_MAX as usize;
 #[derive(Debug, Default)]
 pub(crate) struct BatchLocks {
     parts: BTreeMap<u64, Part>,
+    /// The written keys of the runs that this node leads, which stay locked until their verdict.
+    runs: BTreeMap<u64, Vec<OpenKey>>,
 }
 
 /// Identifies one shard's part of a batch.
@@ -60,6 +63,10 @@ struct Part {
     address: Address,
     /// Whether these keys come from a batch log, and must be written whatever their id has done.
     is_replay: bool,
+    /// Whether they belong to a run, of this node or another.
+    is_run: bool,
+    /// Whether that run needs the verdict of a peer.
+    is_tentative: bool,
     /// Changes whose keys are not locked yet, the next one last.
     left: Vec<Change>,
     /// Changes whose keys are locked, each with the key's stored object.
@@ -79,6 +86,7 @@ fn apply_change(
     cx: &mut Context<'_>,
     change: Change,
     stored: &Object,
+    is_run: bool,
 ) -> (Result<Record, Record>, Option<(PartitionId, ReplicaItem)>) {
     let (key, partition) = (change.key().clone(), change.partition());
     let (record, item) = match change {
@@ -97,6 +105,7 @@ fn apply_change(
             };
             (record, Some((partition, item)))
         }
+        Change::Merge(_, item) if is_run && run::is_known(cx, partition, &item) => (None, None),
         Change::Merge(_, item) => {
             let newest = item.object.entries.iter().map(|entry| entry.hlc).max();
             if newest.is_some_and(|hlc| !cx.observe_timestamp(hlc)) {
@@ -134,7 +143,7 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
             }
             cx.require(Duty::StoreValues)?;
         }
-        HoldWork::Merge(items) => {
+        HoldWork::Merge(items) | HoldWork::Accept(items) => {
             let layout = cx.view.layout().ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
             for (partition, item) in items {
                 let is_right = item.key.token.partition(layout.partitions) == *partition;
@@ -190,6 +199,14 @@ fn refuse(cx: &mut Context<'_>, part: &Part, fault: Fault) {
     answer_hold(cx, part.address, Some(fault));
 }
 
+/// Refuses a run at the key that is next. A peer also refuses every later copy of it.
+fn refuse_run(cx: &mut Context<'_>, part: &Part) {
+    if let Some(Change::Merge(partition, item)) = part.left.last() {
+        serve::tentative::remember_refusal(cx, *partition, std::slice::from_ref(item));
+    }
+    refuse(cx, part, Fault::KeyInUse);
+}
+
 fn answer_hold(cx: &mut Context<'_>, address: Address, refusal: Option<Fault>) {
     let Address { call, partition, .. } = address;
     cx.send_local(Seq(0), Message::Held { call, partition, refusal });
@@ -199,6 +216,7 @@ impl BatchLocks {
     /// Whether a batch holds keys of a partition, or is waiting for some.
     pub(crate) fn has_keys_of(&self, partition: PartitionId) -> bool {
         self.changes().any(|change| change.partition() == partition)
+            || self.runs.values().flatten().any(|open| open.partition == partition)
     }
 
     /// Whether a batch that this node leads has keys in `partition`, and so will mint dots there.
@@ -213,7 +231,7 @@ impl BatchLocks {
 
     /// Number of batches in which this shard takes part.
     pub(crate) fn len(&self) -> usize {
-        self.parts.len()
+        self.parts.len() + self.runs.len()
     }
 
     /// Starts locking this shard's keys of a batch.
@@ -231,6 +249,10 @@ impl BatchLocks {
             return answer_hold(cx, address, Some(fault));
         }
         let is_replay = matches!(&work, HoldWork::Put { kind: BatchKind::Replay(_), .. });
+        let is_tentative =
+            matches!(&work, HoldWork::Put { kind: BatchKind::Run, .. } | HoldWork::Accept(_));
+        let is_run =
+            is_tentative || matches!(&work, HoldWork::Put { kind: BatchKind::LoneRun, .. });
         let mut left: Vec<Change> = match work {
             HoldWork::Put { rid, given, attempt, kind, items } => items
                 .into_iter()
@@ -239,7 +261,10 @@ impl BatchLocks {
                         // A replay supersedes nothing: only wall clocks could tell what it would
                         // have replaced, and they may be wrong.
                         BatchKind::Replay(logged) => (Seen::Upto(VersionVector::new()), logged),
-                        BatchKind::Any | BatchKind::Isolated => {
+                        BatchKind::Any
+                        | BatchKind::Isolated
+                        | BatchKind::Run
+                        | BatchKind::LoneRun => {
                             let late = late_since(cx, given, &key);
                             let adds = cx
                                 .view
@@ -258,13 +283,13 @@ impl BatchLocks {
                     Change::Put(partition, write)
                 })
                 .collect(),
-            HoldWork::Merge(items) => {
+            HoldWork::Merge(items) | HoldWork::Accept(items) => {
                 items.into_iter().map(|(partition, item)| Change::Merge(partition, item)).collect()
             }
         };
         left.sort_unstable_by(|one, other| other.key().cmp(one.key()));
         let taken = Vec::with_capacity(left.len());
-        let part = Part { address, is_replay, left, taken };
+        let part = Part { address, is_replay, is_run, is_tentative, left, taken };
         let replaced = self.parts.insert(address.batch, part);
         assert!(replaced.is_none(), "a batch asks each shard once");
         self.lock_keys(cx, address.batch);
@@ -278,6 +303,9 @@ impl BatchLocks {
             // Keys with the same token share one lock.
             let is_held = part.taken.last().is_some_and(|(last, _)| last.key().token == token);
             if !is_held && cx.queues.parked.blocks(token) {
+                if part.is_tentative && change.yields_to_lock(cx) {
+                    return refuse_run(cx, &part);
+                }
                 sometimes!("a batch waited for a key");
                 return self.wait_for(cx, token, batch, part);
             }
@@ -293,6 +321,9 @@ impl BatchLocks {
                 && outdated::is_outdated(cx, *partition, item, &stored)
             {
                 return refuse(cx, &part, Fault::TimedOut);
+            }
+            if part.is_run && !change.may_be_in_run(cx, &stored, part.is_tentative) {
+                return refuse_run(cx, &part);
             }
             if !is_held {
                 cx.queues.parked.hold(token);
@@ -319,7 +350,9 @@ impl BatchLocks {
                 }
             }
             let owned = cx.partitions.owned(change.partition()).expect("it was checked as owned");
-            if !matches!(&change, Change::Put(_, write) if owned.has_retry_marker(write, &stored)) {
+            let has_marker =
+                matches!(&change, Change::Put(_, write) if owned.has_retry_marker(write, &stored));
+            if !has_marker && !part.is_tentative {
                 change.drop_replaced_payloads(&mut stored);
             }
             part.taken.push((change, stored));
@@ -359,12 +392,18 @@ impl BatchLocks {
             .collect();
         let mut records = Records::with_capacity(part.taken.len());
         let mut items = Vec::new();
-        let mut unchanged = None;
+        let (mut unchanged, mut open) = (None, Vec::new());
         for (change, stored) in part.taken {
-            let (record, item) = apply_change(cx, change, &stored);
+            let (record, item) = apply_change(cx, change, &stored, part.is_run);
             match record {
                 Ok(record) => records.push(Box::new(record)),
                 Err(again) => unchanged = unchanged.or(Some(again)),
+            }
+            if let Some(&(partition, ref item)) = item.as_ref().filter(|_| part.is_tentative) {
+                let (key, dot) = (item.key.clone(), item.dots[0]);
+                let owned = cx.partitions.owned_mut(partition).expect("it minted this");
+                owned.tentative.open(key.token, dot);
+                open.push(OpenKey { key, partition, dot, previous: stored });
             }
             items.extend(item);
         }
@@ -374,7 +413,11 @@ impl BatchLocks {
         }
         let group = (parts > 1).then_some(Group { id: batch, parts });
         let depends_on = cx.partitions.store(cx.table, records, group);
-        cx.queues.unlock(tokens);
+        if open.is_empty() {
+            cx.queues.unlock(tokens);
+        } else {
+            self.runs.insert(batch, open);
+        }
         if waits.is_empty() {
             cx.send_local(depends_on, Message::Applied { call, items });
         } else {
@@ -383,12 +426,26 @@ impl BatchLocks {
         }
     }
 
-    /// Releases the locks of an aborted batch.
-    pub(crate) fn on_release(&mut self, cx: &mut Context<'_>, from: NodeId, batch: u64) {
-        if cx.view.is_me(from)
-            && let Some(part) = self.parts.remove(&batch)
-        {
+    /// Releases the locks of an aborted batch, or of a run that has its verdict.
+    pub(crate) fn on_release(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        batch: u64,
+        verdict: Verdict,
+    ) {
+        if !cx.view.is_me(from) {
+            return;
+        }
+        if let Some(part) = self.parts.remove(&batch) {
             cx.queues.unlock(part.tokens());
+        } else if let Some(keys) = self.runs.remove(&batch) {
+            let mut tokens: Vec<Token> = keys.iter().map(|open| open.key.token).collect();
+            tokens.dedup();
+            cx.queues.unlock(tokens);
+            if let Some(put) = run::end(cx, keys, verdict) {
+                cx.send_local(put, Message::Applied { call: CallId(batch), items: Vec::new() });
+            }
         }
     }
 
@@ -424,6 +481,26 @@ impl Change {
     fn partition(&self) -> PartitionId {
         match self {
             Self::Put(partition, _) | Self::Merge(partition, _) => *partition,
+        }
+    }
+
+    /// Whether a run is refused instead of waiting for this blocked key. At its leader one run may
+    /// wait for each key, so that no long queue forms.
+    fn yields_to_lock(&self, cx: &Context<'_>) -> bool {
+        let (parked, token) = (&cx.queues.parked, self.key().token);
+        parked.is_held(token)
+            && match self {
+                Self::Put(..) => parked.has_inputs(token),
+                Self::Merge(partition, item) => !run::is_known(cx, *partition, item),
+            }
+    }
+
+    fn may_be_in_run(&self, cx: &Context<'_>, stored: &Object, has_peers: bool) -> bool {
+        match self {
+            Self::Put(_, write) => run::may_replace(cx, &write.key, stored, has_peers),
+            Self::Merge(partition, item) => {
+                run::is_known(cx, *partition, item) || run::may_accept(cx, *partition, item, stored)
+            }
         }
     }
 

@@ -17,6 +17,7 @@ pub(crate) mod locks;
 mod parts;
 mod pre_read;
 pub(crate) mod replay;
+mod run;
 
 use std::collections::BTreeSet;
 
@@ -33,14 +34,14 @@ use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::BATCHES_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::shard::calls::{
-    Collector, Context, Event, Next, Operation, OperationId, Responder, order,
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Responder, order,
 };
 use crate::shard::protocol::{
-    CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, overloaded,
+    CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, Verdict, overloaded,
 };
 use crate::shard::view::plan::possible_leaders;
 use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, ReplicaSet, ShardView};
-use crate::time::Mono;
+use crate::time::{Hlc, Mono};
 use locks::HOLD_REQUESTS;
 use parts::PartsOp;
 use pre_read::PreReads;
@@ -76,7 +77,12 @@ enum Goal {
     /// This node is the leader of a client's batch.
     Write(Box<Writing>),
     /// This node merges a batch replicated by another leader.
-    Merge { node: NodeId, call: CallId },
+    Merge {
+        node: NodeId,
+        call: CallId,
+        /// The first event of a run, by which a second copy of its message is recognised.
+        run: Option<(PartitionId, Dot)>,
+    },
 }
 
 /// A client's batch.
@@ -95,6 +101,8 @@ struct Writing {
     /// add.
     items: Vec<(PartitionId, ReplicaItem)>,
     locked: LockedReplicas,
+    /// Set for a run, until it has its verdict.
+    run: Option<run::Asked>,
     /// The resulting dots, if a session needs them.
     events: Option<Vec<(PartitionId, Dot)>>,
     /// The request to forward if a local shard refuses, and the nodes that could take it.
@@ -112,12 +120,23 @@ enum Stage {
     Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
     /// Replicating: the other replicas have been sent their items.
     Replicating { replicas: Collector },
+    /// All peers have refused a run: `left` shards have yet to make its withdrawal durable.
+    Withdrawing { left: usize },
     /// A merge is durable, and its last acknowledgement waits for a transaction.
     Held,
 }
 
 /// Starts a client's batch.
-pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: Request) -> Result<(), Fault> {
+pub(crate) fn begin(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    mut request: Request,
+) -> Result<(), Fault> {
+    if run::is_run(cx, &request) {
+        return run::begin(cx, origin, request);
+    } else if let Op::Batch { kind: kind @ BatchKind::Run, .. } = &mut request.op {
+        *kind = BatchKind::Any;
+    }
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
     if !place.replica_set.iter().any(|&node| cx.view.reaches(node))
         && let Op::Batch { kind, .. } = request.op
@@ -189,12 +208,18 @@ pub(crate) fn on_forward(
 /// Atomically merges this node's share of a batch that another replica coordinated.
 pub(crate) fn on_replicate(
     cx: &mut Context<'_>,
-    from: NodeId,
-    call: CallId,
+    (from, call): (NodeId, CallId),
     left_ms: u32,
     items: Vec<(PartitionId, ReplicaItem)>,
+    is_tentative: bool,
 ) {
-    let goal = Goal::Merge { node: from, call };
+    let run = events_of(items.get(..usize::from(is_tentative)).unwrap_or_default()).pop();
+    let is_same = |batch: &BatchOp| matches!(batch.goal, Goal::Merge { run: of, .. } if of == run);
+    // A second copy would find the keys locked, and refuse what the first is about to accept.
+    if run.is_some() && cx.operations.iter().any(is_same) {
+        return;
+    }
+    let goal = Goal::Merge { node: from, call, run };
     let bytes = items.iter().map(|(_, item)| item_bytes(item)).sum();
     let mut keys: Vec<&Key> = items.iter().map(|(_, item)| &item.key).collect();
     keys.sort_unstable();
@@ -204,7 +229,8 @@ pub(crate) fn on_replicate(
     if check_room(cx, bytes).is_err() {
         return cx.ack(Seq(0), from, call, Some(Nack::Overloaded));
     }
-    let parts = split_by_shard(cx, items, |(partition, _)| *partition, HoldWork::Merge);
+    let work = if is_tentative { HoldWork::Accept } else { HoldWork::Merge };
+    let parts = split_by_shard(cx, items, |(partition, _)| *partition, work);
     begin_locking(cx, goal, None, bytes, left_ms, parts);
 }
 
@@ -316,6 +342,7 @@ fn lead_batch(
         needs_markers,
         items,
         locked: LockedReplicas::default(),
+        run: (kind == BatchKind::Run).then(run::Asked::new),
         events,
         elsewhere,
     };
@@ -453,6 +480,10 @@ impl BatchOp {
         cx: &mut Context<'_>,
         more: Vec<(PartitionId, ReplicaItem)>,
     ) -> Next<Self> {
+        if let Stage::Withdrawing { left } = &mut self.stage {
+            *left -= 1;
+            return if *left > 0 { Some(self) } else { self.refuse_finally(cx, Fault::KeyInUse) };
+        }
         let Stage::Applying { left, items } = &mut self.stage else { return Some(self) };
         items.extend(more);
         *left -= 1;
@@ -461,7 +492,7 @@ impl BatchOp {
         }
         let items = std::mem::take(items);
         match &self.goal {
-            Goal::Merge { node, call } => {
+            Goal::Merge { node, call, .. } => {
                 sometimes!("a replicated batch was merged");
                 let is_locked = self.locked_parts > 0;
                 cx.ack(Seq(0), *node, *call, is_locked.then_some(Nack::Locked));
@@ -477,7 +508,7 @@ impl BatchOp {
     fn on_part_free(mut self: Box<Self>, cx: &mut Context<'_>, me: NodeId) -> Next<Self> {
         self.locked_parts -= 1;
         match (&mut self.goal, &self.stage, self.locked_parts) {
-            (Goal::Merge { node, call }, Stage::Held, 0) => {
+            (Goal::Merge { node, call, .. }, Stage::Held, 0) => {
                 cx.ack(Seq(0), *node, *call, None);
                 None
             }
@@ -548,6 +579,10 @@ impl BatchOp {
                 self.answer_unknown(cx, LockedReplicas::DETAIL);
                 None
             }
+            Stage::Withdrawing { .. } => {
+                self.answer_unknown(cx, "the coordinator has not yet made its withdrawal durable");
+                None
+            }
             Stage::Held => None,
         }
     }
@@ -590,7 +625,10 @@ impl BatchOp {
     fn release(&self, cx: &mut Context<'_>, count: usize) {
         let batch = self.batch(cx);
         for part in &self.parts[..count] {
-            cx.send_local(Seq(0), Message::Release { partition: part.partition, batch });
+            cx.send_local(
+                Seq(0),
+                Message::Release { partition: part.partition, batch, verdict: Verdict::Refused },
+            );
         }
     }
 
@@ -613,7 +651,7 @@ impl BatchOp {
     fn refuse_finally(&self, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
         match self.goal {
             Goal::Write(ref writing) => cx.fail(writing.origin?, fault),
-            Goal::Merge { node, call } => cx.ack(Seq(0), node, call, Some(nack(&fault))),
+            Goal::Merge { node, call, .. } => cx.ack(Seq(0), node, call, Some(nack(&fault))),
         }
         None
     }
@@ -625,6 +663,10 @@ impl BatchOp {
         items: Vec<(PartitionId, ReplicaItem)>,
     ) -> Next<Self> {
         let Goal::Write(writing) = &mut self.goal else { unreachable!("a merge is not sent on") };
+        if writing.run.is_some() && writing.origin.is_none() {
+            self.announce(cx, Verdict::Unknown);
+            return None;
+        }
         if let Some(events) = &mut writing.events {
             *events = events_of(&items);
         }
@@ -647,22 +689,30 @@ impl BatchOp {
         } else {
             Vec::new()
         };
-        for (index, &node) in
-            replicas.iter().enumerate().filter(|(_, node)| !relayed.contains(*node))
-        {
-            let owns =
-                |id: PartitionId| cx.view.layout().is_some_and(|layout| layout.holds(node, id));
-            let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
-            let call = cx.operations.call(self.id, FIRST_REPLICA_REQUEST + index);
-            let partition = items.first().expect("a member owns a key of the batch").0;
-            let message = Message::ReplicateBatch { call, partition, left_ms, items };
-            cx.send(Seq(0), node, message);
+        // After a ring change, a run's verdict needs a peer that is still in every replica set.
+        let may_judge = |node: NodeId| {
+            let has =
+                |set: &[NodeId]| set.contains(&node) && set.iter().any(|&it| cx.view.is_me(it));
+            let mut sets = items.iter().map(|(id, _)| cx.view.replicas(*id));
+            cx.view.reaches(node) && sets.all(|set| set.len() == 3 && has(set))
+        };
+        let mut replicas = Collector::of_all(replicas, cx.now.mono, self.deadline);
+        if let Some(asked) = &mut writing.run {
+            for call in replicas.iter_mut() {
+                if !may_judge(call.node) {
+                    call.state = CallState::Lost;
+                } else if !asked.contains(&call.node) {
+                    asked.push(call.node);
+                }
+            }
+        }
+        for (index, node) in replicas.waiting().filter(|(_, node)| !relayed.contains(node)) {
+            send_items(cx, (self.id, index), node, &items, left_ms, writing.run.is_some());
         }
         (writing.items, writing.locked) = (items, LockedReplicas::default());
         if let Some(me) = cx.view.me().filter(|_| self.locked_parts > 0) {
             writing.locked.insert(me);
         }
-        let replicas = Collector::of_all(replicas, cx.now.mono, self.deadline);
         self.stage = Stage::Replicating { replicas };
         self.advance(cx)
     }
@@ -673,6 +723,9 @@ impl BatchOp {
         else {
             unreachable!("only a client's batch is spread");
         };
+        if writing.run.is_some() {
+            return self.await_verdict(cx);
+        }
         let origin = writing.origin?;
         let has_quorums = |has: fn(&Collector, NodeId) -> bool| {
             let has = |node| cx.view.is_me(node) || has(replicas, node);
@@ -707,6 +760,7 @@ impl BatchOp {
             "the coordinator wrote the whole batch, but too few other replicas acknowledged it: {}",
             problems.join(", ")
         );
+        self.announce(cx, Verdict::Unknown);
         self.answer_unknown(cx, &detail);
         None
     }
@@ -737,6 +791,26 @@ impl Writing {
 
 /// Request indexes 0 to 63 are for `Hold`, the next 64 for `Apply`, and the rest for replicas.
 const FIRST_REPLICA_REQUEST: usize = 2 * HOLD_REQUESTS;
+
+/// Sends the replica with this index the items that it owns.
+fn send_items(
+    cx: &mut Context<'_>,
+    (id, index): (OperationId, usize),
+    node: NodeId,
+    items: &[(PartitionId, ReplicaItem)],
+    left_ms: u32,
+    is_tentative: bool,
+) {
+    let owns = |id: PartitionId| cx.view.layout().is_some_and(|layout| layout.holds(node, id));
+    let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
+    let call = cx.operations.call(id, FIRST_REPLICA_REQUEST + index);
+    let partition = items.first().expect("a member owns a key of the batch").0;
+    cx.send(
+        Seq(0),
+        node,
+        Message::ReplicateBatch { call, partition, left_ms, items, is_tentative },
+    );
+}
 
 pub(crate) fn items(op: &Op) -> &[Item] {
     let Op::Batch { items, .. } = op else { unreachable!("the caller matched a batch") };
@@ -769,6 +843,7 @@ fn nack(fault: &Fault) -> Nack {
     match fault {
         Fault::Overloaded { .. } | Fault::OutOfMemory => Nack::Overloaded,
         Fault::DiskFull => Nack::DiskFull,
+        Fault::KeyInUse => Nack::Outranked(Hlc::default()),
         Fault::Damaged { .. } => Nack::CorruptRecord,
         Fault::TimedOut => Nack::Expired,
         Fault::ShuttingDown => Nack::Stopping,

@@ -91,7 +91,7 @@ fn merge(cx: &mut Context<'_>, from: NodeId, message: Message) {
                 && items.get(1).is_some_and(|item| item.key.bucket == CHUNK_BUCKET) =>
         {
             let items = items.into_iter().map(|item| (partition, item)).collect();
-            return batch::on_replicate(cx, from, call, left_ms, items);
+            return batch::on_replicate(cx, (from, call), left_ms, items, false);
         }
         Stored::Blocked(index) => {
             let token = items[index].key.token;

@@ -385,7 +385,8 @@ fn a_lock_request_that_its_release_overtook_is_released_again() {
     let (key, from) = (key_of_shard(&world, 0), node_id(0));
     let hold = hold(&world, &key);
     let Message::Hold { partition, batch, .. } = hold else { unreachable!() };
-    let release = Message::Release { partition, batch };
+    let release =
+        Message::Release { partition, batch, verdict: crate::shard::protocol::Verdict::Refused };
     world.step(0, 0, Input::Peer { from, message: release });
     world.step(0, 0, Input::Peer { from, message: hold });
     let ticket = world.ask(0, 0, get(&key));

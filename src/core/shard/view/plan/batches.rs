@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | in a convergent bucket, which has no log, or with `allow_mult` | plain |
 //! | whose request id this shard knows from a plain write | plain |
+//! | at `strict`, of pipelined SETs or at a lone replica | a run, or a transaction after a refusal |
 //! | at `strict`, unless a key keeps its siblings | transaction |
 //! | without a possible leader | transaction |
 //! | with so many possible leaders that its quorum or a majority needs one | plain |
@@ -19,10 +20,10 @@
 
 use super::calls::is_strict;
 use super::{Facts, Path, spans};
-use crate::api::{Attempt, Item, Op, Request, RequestId};
+use crate::api::{Attempt, BatchKind, Item, Op, Request, RequestId};
 use crate::causality::NodeId;
 use crate::cluster::Layout;
-use crate::hash::Key;
+use crate::hash::{Key, PartitionId};
 use crate::planted::{Bug, planted};
 use crate::shard::view::{Demand, Quorum, ShardView};
 
@@ -41,11 +42,23 @@ pub(super) fn plan_batch(
     }
     let keys = items.iter().map(|item| &item.key);
     let plain = if is_isolated_write(request, keys.clone(), layout) {
-        None
+        may_be_run(request, layout).then_some(Path::PlainOrTransaction)
     } else {
         plan_plain(request, keys, view)
     };
     plain.unwrap_or_else(|| plan_as_transaction(request, items, view))
+}
+
+/// Whether a batch that must take effect at one instant may try that without a transaction
+/// (`replication/batch/run.rs`).
+pub(crate) fn may_be_run(request: &Request, layout: &Layout) -> bool {
+    let is_pipelined = matches!(request.op, Op::Batch { kind: BatchKind::Run, .. });
+    request.request_id.is_none() && (is_pipelined || is_lone_replica(layout))
+}
+
+/// Whether each key has one replica, and no ring change is under way.
+pub(crate) fn is_lone_replica(layout: &Layout) -> bool {
+    layout.replica_set(PartitionId(0)).len() == 1 && layout.stage().is_none()
 }
 
 /// The path of a batch that cannot be plain, or whose leaders have refused it.
@@ -62,7 +75,7 @@ pub(crate) fn plan_in_logs(items: &[Item], view: &ShardView) -> Path {
     if spans(view, items.iter().map(|item| &item.key)) { Path::Spanning } else { Path::Log }
 }
 
-/// The table from its fourth row on. `None` stands for a transaction.
+/// The table from its fifth row on. `None` stands for a transaction.
 pub(super) fn plan_plain<'a>(
     request: &Request,
     keys: impl Iterator<Item = &'a Key> + Clone,

@@ -131,7 +131,7 @@ fn other_messages() -> Vec<Message> {
         Message::Held { call, partition, refusal: Some(Fault::DiskFull) },
         Message::Apply { call, partition, batch: 8, parts: 2 },
         Message::Applied { call, items: items.clone() },
-        Message::Release { partition, batch: 8 },
+        Message::Release { partition, batch: 8, verdict: Verdict::Unknown },
         Message::ClockSummary { partition, clock: Some(clock.clone()), wants_answer: true },
         Message::CompareKeys { partition },
         Message::Verify { call, partition },
@@ -238,7 +238,8 @@ fn value_path() -> Vec<(&'static str, Frame)> {
     let placed = vec![(partition, item)];
     let answer = ReadAnswer::Object(object);
     let refusal = Refusal { code: "code".to_string(), text: "text".to_string() };
-    let batch = Message::ReplicateBatch { call, partition, left_ms, items: placed };
+    let batch =
+        Message::ReplicateBatch { call, partition, left_ms, items: placed, is_tentative: true };
     let ack = Message::ReplicateAck { call, refusal: Some(Nack::NotOwner) };
     let replicate = |cause| {
         let items = items.clone();
