@@ -17,7 +17,9 @@ use crate::api::{
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::cluster::{Ballot, ClusterId, Hello, Layout, Role, node_id};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::shard::message::{CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Witness};
+use crate::shard::message::{
+    CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Verdict, Witness,
+};
 use crate::shard::{Message, Stamp};
 use crate::time::Hlc;
 
@@ -347,11 +349,7 @@ impl Draw {
             6 => Message::Explain { call, partition, key: self.key() },
             7 => Message::Hold { call, partition, batch: self.number(), work: self.work() },
             8 => Message::Apply { call, partition, batch: self.number(), parts: self.0.random() },
-            9 => Message::Release {
-                partition,
-                batch: self.number(),
-                verdict: Verdict::Refused,
-            },
+            9 => Message::Release { partition, batch: self.number(), verdict: Verdict::Refused },
             10 => Message::CompareKeys { partition },
             _ => {
                 let clock = self.maybe(Self::partition_clock);
