@@ -284,7 +284,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         }
         Message::Hint { item, .. } => load(&item.key, &item.object),
         Message::ReplicateBatch { items, .. }
-        | Message::Hold { work: HoldWork::Merge(items), .. }
+        | Message::Hold { work: HoldWork::Merge(items) | HoldWork::Accept(items), .. }
         | Message::Applied { items, .. } => {
             for (_, item) in items {
                 load(&item.key, &item.object);
