@@ -19,19 +19,19 @@ pub struct Observation {
     /// a value that has come and gone. `None` if the log has answered.
     pub(crate) versions: Option<u64>,
     /// When the result was the key's state, if that is known exactly.
-    pub(crate) instant: Option<Instant>,
+    pub(crate) instant: Option<Moment>,
 }
 
 /// A point in the work of one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Instant {
+pub(crate) enum Moment {
     /// The only replica had made this put and no later one.
     AfterPut { shard: u16, seq: u64 },
     /// The shard made this round of shared reads.
     Round { shard: u16, number: u64 },
 }
 
-impl Instant {
+impl Moment {
     /// Whether this is known to be no later than `other`.
     pub(crate) fn is_at_or_before(self, other: Self) -> bool {
         match (self, other) {

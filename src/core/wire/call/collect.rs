@@ -13,7 +13,7 @@
 //! If the others still change, the transaction reads all keys.
 
 use super::{Call, Many, Work, reply_bytes};
-use crate::api::collect::Instant;
+use crate::api::collect::Moment;
 use crate::api::{Collect, Command, Op, Reply, Request};
 use crate::limits::{RUN_BYTES_MAX, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
@@ -189,7 +189,7 @@ impl Many {
     /// Whether the instants that the replies name make another collect unnecessary.
     fn are_instants_in_order(&self, purpose: Purpose) -> bool {
         let instant = |reply: &Option<Reply>| reply.as_ref()?.read()?.observation.instant;
-        let follows = |(one, next): (Instant, Instant)| {
+        let follows = |(one, next): (Moment, Moment)| {
             one == next || purpose.allows_sequence() && one.is_at_or_before(next)
         };
         let mut pairs = self.replies.iter().zip(self.replies.iter().skip(1));

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use super::Completed;
-use crate::api::collect::Instant;
+use crate::api::collect::Moment;
 use crate::api::deadline::Deadline;
 use crate::api::{Collect, Fault, Request};
 use crate::causality::{Dot, Dots, NodeId, NodeTag, Object, PartitionClock};
@@ -52,7 +52,7 @@ struct Read {
     partition: PartitionId,
     deadline: Deadline,
     /// Set once it has found a version that was surely on a majority by then.
-    instant: Option<Instant>,
+    instant: Option<Moment>,
 }
 
 /// The reads that one shard of another node is asked to confirm.
@@ -109,7 +109,7 @@ impl SharedReads {
         }
         let (mut batches, count) = (BTreeMap::new(), self.queued.len());
         self.rounds += 1;
-        let instant = Instant::Round { shard: cx.id.0, number: self.rounds };
+        let instant = Moment::Round { shard: cx.id.0, number: self.rounds };
         for mut read in self.queued.drain(..) {
             let Some(node) = read.partner(cx) else {
                 read.begin_alone(cx, None);

@@ -26,7 +26,7 @@ use super::dedup::late_writes::LATE_MS;
 use super::holds;
 use super::serve::{self, Local, OUTLINE_ONLY, digest};
 use super::write::pre_read::PendingWrite;
-use crate::api::collect::Instant;
+use crate::api::collect::Moment;
 use crate::api::collection::Kind;
 use crate::api::convergent::entries;
 use crate::api::deadline::Deadline;
@@ -108,7 +108,7 @@ struct Completed<'k> {
     /// Whether the client wants the context token.
     context: bool,
     unsettled: PartitionClock,
-    instant: Option<Instant>,
+    instant: Option<Moment>,
 }
 
 /// What is known about a replica's copy of the key.
@@ -679,8 +679,8 @@ impl<'k> Completed<'k> {
 }
 
 /// The present instant, if this is the only replica.
-fn lone_instant(cx: &Context<'_>, place: &KeyPlacement) -> Option<Instant> {
-    let instant = Instant::AfterPut { shard: cx.id.0, seq: cx.partitions.newest.0 };
+fn lone_instant(cx: &Context<'_>, place: &KeyPlacement) -> Option<Moment> {
+    let instant = Moment::AfterPut { shard: cx.id.0, seq: cx.partitions.newest.0 };
     (place.replica_set.len() == 1).then_some(instant)
 }
 

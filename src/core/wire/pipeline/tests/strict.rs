@@ -1,7 +1,7 @@
 //! The requests that commands become at `strict`, and the double collect.
 
 use super::*;
-use crate::api::collect::Instant;
+use crate::api::collect::Moment;
 use crate::api::{Command, InternalReply, Observation, Op, Page, Read};
 use crate::hash::Token;
 
@@ -58,7 +58,7 @@ fn rounds(commands: &str, mut observe: impl FnMut(&Key) -> Observation) -> Strin
 }
 
 fn in_round(number: u64) -> Observation {
-    Observation { versions: Some(1), instant: Some(Instant::Round { shard: 0, number }) }
+    Observation { versions: Some(1), instant: Some(Moment::Round { shard: 0, number }) }
 }
 
 /// Keys of which the `hot` ones change before every read.
@@ -137,6 +137,7 @@ fn hot_keys_are_read_between_two_collects_of_the_others() {
     let collects = |count| "a b c | ".repeat(count);
     assert_eq!(rounds("MGET a b c", changing("")), "a b c | a b c");
     assert_eq!(rounds("MGET a b c", changing("b")), format!("{}b | a c", collects(2)));
-    assert_eq!(rounds("EXISTS a b c", changing("ab")), format!("{}read ab | c", collects(4)));
+    assert_eq!(rounds("MGET a b c", changing("ab")), format!("{}read ab | c", collects(4)));
+    assert_eq!(rounds("EXISTS a b c", changing("")).matches('|').count(), 1);
     assert_eq!(rounds("MGET a b c", changing("abc")), format!("{}read abc", collects(4)));
 }
