@@ -46,7 +46,9 @@ fn restart(world: &mut World, nodes: &[usize]) {
 fn left_behind(request: Request) -> (World, Reply) {
     let (mut world, request) = (three_nodes(), with_id(7, request));
     world.cut = [(0, 1), (0, 2)].into();
-    assert_eq!(code(world.call(0, request.clone())), "outcome_unknown");
+    // At `strict`, the first attempt would be refused for lack of a majority to read.
+    let first = Request { level: Consistency::Quorum, ..request.clone() };
+    assert_eq!(code(world.call(0, first)), "outcome_unknown");
     world.publish();
     let reply = world.call(1, again(request));
     (world, reply)

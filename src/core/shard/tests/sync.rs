@@ -142,7 +142,8 @@ fn a_key_comparison_reads_each_deleted_key_once() {
     });
     world.sent.clear();
     restart_all(&mut world);
-    assert_eq!(world.sent["read"], 40);
+    // The log may bring the last delete first, by proposing its entry again.
+    assert!((39..=40).contains(&world.sent["read"]), "{:?}", world.sent);
     check_equal(&mut world, &keys);
 }
 

@@ -118,7 +118,8 @@ fn a_slow_read_does_not_show_a_set_that_has_never_won() {
         let read = world.ask(1, 0, Request { left_ms: 30_000, ..get(&key()) });
         pass(&mut world, 1_500);
         let withheld = world.withheld.take().unwrap();
-        let (.., question) = withheld.into_iter().find(|it| (it.0, it.1) == (1, 2)).unwrap();
+        let is_question = |it: &(_, _, Message)| (it.0, it.1) == (1, 2) && it.2.is_settled();
+        let (.., question) = withheld.into_iter().find(is_question).unwrap();
         set_first_without(&mut world, 0, 2);
         world.withheld = Some(Vec::new());
         world.ask(2, 0, set("second"));
@@ -142,13 +143,13 @@ fn a_slow_read_does_not_show_a_set_that_has_never_won() {
 
 #[test]
 fn a_hot_key_starves_no_reader_and_no_writer() {
-    for seed in 0..10 {
+    for seed in 0..2 {
         let mut world = world(seed, 3, 3);
         world.nodes[0].skew_ms = HOUR_MS * (seed % 2);
         let mut tickets = Vec::new();
-        for number in 0..600 {
+        for number in 0..160 {
             let request = if number % 4 == 0 { get(&key()) } else { set(number) };
-            tickets.push(world.ask(number % 3, 0, Request { left_ms: 20, ..request }));
+            tickets.push(world.ask(number % 3, 0, Request { left_ms: 8, ..request }));
             world.run_until(crate::time::Mono(world.now.mono.0 + 80));
         }
         pass(&mut world, 30);

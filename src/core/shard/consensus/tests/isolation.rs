@@ -33,7 +33,8 @@ fn move_beside_a_set(mut world: World) {
     assert_eq!(count(&world.call(0, increment())), 1);
     pass(&mut world, 10_000);
     world.cut.extend((0..last).map(|node| (node, last)));
-    world.ask(last, 0, put(&moved, "set", WriteContext::Known));
+    let set = put(&moved, "set", WriteContext::Known);
+    world.ask(last, 0, Request { level: Consistency::Quorum, ..set });
     pass(&mut world, 10);
     assert!(world.call(0, multi(&["MOVE counter 1"])).has_written());
     pass(&mut world, 10);

@@ -79,7 +79,7 @@ fn a_locked_read_stays_valid_only_as_long_as_its_lock() {
 
 #[test]
 fn a_write_that_is_short_of_time_takes_the_lock_of_a_reader_but_not_that_of_a_writer() {
-    for write in [set(), increment()] {
+    for write in [Request { level: Consistency::Quorum, ..set() }, increment()] {
         for is_read_only in [true, false] {
             let (world, fetched) = &mut locked_read(is_read_only);
             let ticket = world.ask(1, 0, Request { left_ms: 150, ..write.clone() });

@@ -33,7 +33,7 @@ use crate::api::deadline::Deadline;
 use crate::api::shown::shown_at;
 use crate::api::{Fault, Observation, Read, Reply, Request, RequestId, Variation};
 use crate::causality::{
-    Dots, NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile,
+    Dot, Dots, NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile,
 };
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::marks::sometimes;
@@ -75,6 +75,8 @@ pub(crate) struct ReadOp {
     repairing: Option<Object>,
     /// The winners that their leaders have reported as unconfirmed (`write/tentative.rs`).
     unconfirmed: Dots,
+    /// Such a winner from before the present answers were asked for, which can be trusted now.
+    rechecked: Option<Dot>,
     /// Whether a repair went to a replica whose state is not part of the merged object.
     has_substitutes: bool,
     /// Whether nodes outside the replica set also store the partition, because of a ring change.
@@ -206,6 +208,7 @@ fn begin_avoiding(
         depends_on: Seq(0),
         repairing: None,
         unconfirmed: Dots::new(),
+        rechecked: None,
         has_substitutes: false,
         has_other_holders: cx.view.holders(place.partition).len() > place.replica_set.len(),
         was_locked,

@@ -49,7 +49,7 @@ impl ReadOp {
             if self.has_repaired_unconfirmed(&merged) {
                 sometimes!("a read wrote an unconfirmed value back and read again");
                 let replicas = order::for_read(cx, self.quorum(cx.view), None);
-                self.has_substitutes = false;
+                (self.has_substitutes, self.rechecked) = (false, merged.winner().map(|it| it.dot));
                 return self.restart(cx, replicas);
             }
             return self.conclude(cx, merged);
@@ -80,7 +80,7 @@ impl ReadOp {
     /// answered before a later write arrived there, and before the result's write began.
     fn has_repaired_unconfirmed(&self, merged: &Object) -> bool {
         let winner = merged.winner().filter(|winner| self.unconfirmed.contains(&winner.dot));
-        winner.is_some()
+        winner.is_some_and(|winner| self.rechecked != Some(winner.dot))
             && self.consistency.is_strict
             && self.replicas.answers().any(|answer| matches!(answer, Answer::Repaired))
     }

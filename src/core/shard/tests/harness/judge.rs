@@ -183,7 +183,9 @@ impl World {
             let copies = |&dot: &Dot| {
                 (0..self.nodes.len()).filter(|&node| self.is_durable_at(node, key, dot)).count()
             };
-            let dot = self.oracle.dots_of(value).max_by_key(copies);
+            // A withdrawn run has a dot too, and the log's may be only a vote at its second replica.
+            let dot =
+                self.oracle.dots_of(value).max_by_key(|dot| (dot.actor.is_log(), copies(dot)));
             if let (Fate::Acknowledged { .. }, Some(dot)) = (fate, dot) {
                 self.check_durable(key, request, dot, 0);
             }
