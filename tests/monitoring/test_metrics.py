@@ -32,8 +32,9 @@ class Metrics(Case):
                 pipeline = client.pipeline(transaction=False)
                 for number in range(100):
                     pipeline.set(f"secret-key-{number}", "v").get(f"secret-key-{2 * number}")
-                pipeline.mget("a", "b", "c").incr("secret-key-1").execute_command("secret-command")
+                pipeline.mget("a", "b", "c").execute_command("secret-command")
                 pipeline.execute(raise_on_error=False)
+                self.assertRaises(redis.ResponseError, client.incr, "secret-key-1")
         with socket.create_connection(("127.0.0.1", node.port)) as line, line.makefile() as replies:
             line.sendall(b'{"cmd":"GET","key":"none"}\n{"cmd":"SET"}\n{"cmd":"COUNT"}\n')
             self.assertEqual([json.loads(replies.readline())["ok"] for _ in "123"], [0, 0, 1])

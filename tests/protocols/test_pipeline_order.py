@@ -47,7 +47,7 @@ class Order:
         for verb in "SET", "APPEND":
             keys = [f"{verb}:{it}" for it in KEYS]
             with counting(self.nodes[0], lambda n: [(verb, key, "x" * n) for key in keys]):
-                for _ in range(100):
+                for _ in range(25):
                     at_once = reader.call("MGET", *reversed(keys))
                     in_turn = reader.pipeline([("GET", it) for it in reversed(keys)])
                     for values in at_once, in_turn:

@@ -368,7 +368,7 @@ impl Connection {
         let (consistency, excerpt) = (call.consistency, std::mem::take(&mut call.excerpt));
         let (asked, evaluation, slot) = (call.take_asked(), call.take_evaluation(), call.slot);
         let (timeline, mut audit) = (call.timeline, call.audit.take());
-        let is_degraded = call.is_degraded;
+        let (is_degraded, is_hit) = (call.is_degraded, call.is_hit);
         let (mut replies, mut answer) = call.into_parts();
         if is_degraded {
             answer.mark_degraded();
@@ -397,7 +397,8 @@ impl Connection {
         let is_muted =
             self.codec.modes().is_some().then(|| self.before_answer(&answer, &replies, facts));
         if let Some(counters) = &self.counters {
-            counters.count_reads(replies.hits_and_misses());
+            let in_run = is_hit.map(|is_hit| (u64::from(is_hit), u64::from(!is_hit)));
+            counters.count_reads(in_run.unwrap_or_else(|| replies.hits_and_misses()));
         }
         if let Some(evaluation) = evaluation {
             replies = replies.evaluate(evaluation, facts.now);

@@ -61,6 +61,8 @@ pub struct Call {
     /// means all keys, so its pages are filtered here.
     has_empty_pattern: bool,
     explain: FollowUp,
+    /// Whether its key exists, if it is a GET that a run has answered.
+    pub(super) is_hit: Option<bool>,
     /// Whether its client lets it overtake commands on other keys.
     pub(super) waives_order: bool,
     /// The Redis command behind a request that is no transaction, if it may be part of a run.
@@ -192,6 +194,7 @@ impl Call {
             is_degraded: false,
             has_empty_pattern: false,
             explain: FollowUp::default(),
+            is_hit: None,
             waives_order: false,
             original: None,
             scope: None,

@@ -10,8 +10,8 @@ use crate::causality::SessionPart;
 use crate::cluster::{Layout, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RUN_COMMANDS_MAX;
-use crate::redis::Arguments;
 use crate::redis::transaction::Builder;
+use crate::redis::{Arguments, Evaluated, Value};
 use crate::shard::{Order, is_spanning_script, may_share_log};
 use crate::wire::check;
 
@@ -311,6 +311,9 @@ impl Call {
 
     /// Takes its part of the reply to a run, in place of a reply to its own request.
     pub(in crate::wire) fn on_shared_reply(&mut self, reply: Reply) {
+        if self.standard_role() == Some(Role::Get) {
+            self.is_hit = Evaluated::in_reply(&reply).map(|result| result.value != Value::Null);
+        }
         self.work = Work::One(One::Has(Box::new(reply)));
         if let Answer::Resp(answer) = &mut self.answer {
             answer.expect_evaluated();
