@@ -147,6 +147,7 @@ pub(crate) fn begin(
     {
         check_reachable(cx.view, &request, &replica_sets)?;
         cx.check_clock(&request.op)?;
+        parts::check_id(cx, &request, kind)?;
         PartsOp::begin(cx, origin, parts);
         return Ok(());
     }

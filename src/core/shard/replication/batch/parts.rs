@@ -4,7 +4,8 @@
 //!
 //! A failure can leave some parts unwritten. The outcome is then unknown, and a retry under the
 //! same request id writes the rest. The part with the first key goes ahead of the others, so a
-//! batch whose id that key knows from another request is refused whole.
+//! batch whose id that key knows from another request is refused whole. So is one whose id this
+//! shard knows from another request.
 
 use crate::api::deadline::Deadline;
 use crate::api::{BatchKind, Fault, Item, Op, Outcome, Reply, Request, RequestId};
@@ -13,6 +14,7 @@ use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::{Message, Origin};
+use crate::shard::replica::{WriteIdentity, identity};
 use crate::shard::view::{ReplicaSet, ShardView};
 use crate::time::Mono;
 
@@ -28,6 +30,27 @@ pub(super) struct PartsOp {
     /// The keys and the dots of the parts that are written.
     count: u32,
     events: Vec<(PartitionId, Dot)>,
+}
+
+/// Refuses a batch whose id this shard knows, but not from an earlier attempt of it. Otherwise the
+/// first part could be written, and a later one be refused for that id.
+pub(super) fn check_id(cx: &Context<'_>, request: &Request, kind: BatchKind) -> Result<(), Fault> {
+    let given = request.request_id.filter(|id| id.is_given());
+    let Some(request_id) = given.filter(|_| !matches!(kind, BatchKind::Replay(_))) else {
+        return Ok(());
+    };
+    // In a convergent bucket, the other commands of a MULTI may have written under the same id.
+    if cx.view.layout().zip(request.op.bucket()).is_some_and(|(it, id)| it.is_convergent(id)) {
+        return Ok(());
+    }
+    let (mut is_known, mut is_retry) = (false, false);
+    for Item { key, value, .. } in super::items(&request.op) {
+        let own = Some(WriteIdentity::of_item(request_id, kind, key, value));
+        cx.requests.check_identity(key.token, own)?;
+        is_known |= cx.requests.has_plain_record(key.token, identity(request));
+        is_retry |= cx.requests.has_plain_record(key.token, own);
+    }
+    if is_known && !is_retry { Err(Fault::RequestIdReused { request_id }) } else { Ok(()) }
 }
 
 /// One batch for each replica set, beginning with that of the first key.
