@@ -654,7 +654,8 @@ impl History {
             })
         };
         let done = batch.iter().filter(stored).count();
-        let missing = batch.iter().find(|id| !stored(id)).filter(|_| done > 0)?;
+        let missing: Vec<&WriteId> = batch.iter().filter(|id| done > 0 && !stored(id)).collect();
+        let missing = missing.into_iter().find(|&&id| !self.excuse_overtaken_item(id))?;
         let key = self.writes.get(missing).map_or_else(|| Key::plain(""), |w| w.key.clone());
         let cause = batch.iter().find_map(|id| self.loss_of_write(*id));
         let text = format!("{done} of the {} writes of {batch:?} are stored", batch.len());

@@ -1,5 +1,9 @@
 //! The cost of work, the oracle, and the bound on messages per command, in virtual time.
 
+use peerage_core::api::{BucketChange, Consistency};
+use peerage_core::cluster::Input;
+use peerage_core::limits::CHANGE_TIMEOUT_MS;
+
 use super::{Flooders, Kind, oracle};
 use crate::run;
 use crate::scenario::Scenario;
@@ -67,7 +71,15 @@ fn ten_times_the_peak_takes_at_most_a_fifth_more_messages_than_half_of_it() {
 
 #[test]
 fn each_cost_limits_the_rate_of_a_node() {
-    // A SET is at least one input and one message, and a large one sends at least 8 KiB.
+    // At `quorum`, where pipelined SETs are not combined, each is at least one input and one
+    // message. A large one sends at least 8 KiB.
+    let cluster = |costs| {
+        let (mut world, level) = (cluster(costs), Some(Consistency::Quorum));
+        let change = BucketChange { name: String::from("db1"), level, ..BucketChange::default() };
+        world.control(0, Input::Change { change, left_ms: CHANGE_TIMEOUT_MS });
+        world.run_until(world.env.now_us + 2_000_000);
+        world
+    };
     let least_us = (FLOODERS * COMMANDS) as u64 * 500;
     let time_us = |costs| offer(&mut cluster(costs), Kind::Set, 1).0;
     assert!(time_us("") < least_us);
