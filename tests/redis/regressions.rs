@@ -116,7 +116,8 @@ fn commands_queued_behind_a_write_of_unknown_outcome_are_refused() {
     let nodes = cluster(3, 1);
     let mut client = nodes[0].resp();
     nodes[1..].iter().for_each(|node| node.signal("-STOP"));
-    let refused = replies(&mut client, "SET k first | SET k second | GET k");
+    // DBSIZE keeps the two SETs from sharing one write, and so one outcome.
+    let refused = replies(&mut client, "SET k first | DBSIZE | SET k second");
     nodes[1..].iter().for_each(|node| node.signal("-CONT"));
     // On a busy machine the others may count as down already, and then all three are refused.
     let is_unknown = refused == "UNKNOWN | UNAVAILABLE | UNAVAILABLE";
