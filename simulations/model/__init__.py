@@ -1,1 +1,1 @@
-"""An executable model of the planned default consistency protocol. The README states its rules."""
+"""An executable model of the default consistency protocol. The README states its rules."""

@@ -1,4 +1,4 @@
-"""Checks that the planned rules pass a fixed set of seeds, and that every control fails."""
+"""Checks that the rules pass a fixed set of seeds, and that every control fails."""
 
 import argparse
 import sys
@@ -64,14 +64,14 @@ def check_rules(seeds: range, required_paths: tuple[str, ...]) -> bool:
         if not outcome.is_right:
             wrong += 1
             show(seed, outcome)
-    print(f"the planned rules: {wrong} of {len(seeds)} histories are wrong")
+    print(f"the rules: {wrong} of {len(seeds)} histories are wrong")
     for path in sorted({*reached, *required_paths}):
         print(f"{reached[path] or 'NEVER':>9}  {path}")
     return wrong == 0 and all(reached[it] for it in required_paths)
 
 
 def check_control(control: Control) -> bool:
-    """The control must fail at its seed, while the planned rules pass the same scenarios."""
+    """The control must fail at its seed, while the rules pass the same scenarios."""
     fails = not play(control.seed, control.rules, control.fixed).is_serializable
     print(f"{control.name:32}", "fails" if fails else "DOES NOT FAIL", f"at seed {control.seed}")
     for seed in range(control.seed, control.seed + HISTORIES_PER_CONTROL):

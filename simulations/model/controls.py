@@ -33,7 +33,7 @@ _STRICT_ALONE = Rules(
     runs="apart",
     run_holds_keys=False,
 )
-"""A majority for each read and write, and write-back, but none of the planned rules."""
+"""A majority for each read and write, and write-back, but none of the rules of the model."""
 _QUORUM_ALONE = replace(_STRICT_ALONE, write_back=False)
 
 _RETRY_BESIDE_A_SLOW_SET = _calm(
@@ -41,7 +41,7 @@ _RETRY_BESIDE_A_SLOW_SET = _calm(
 )
 
 CONTROLS = [
-    # None of the planned rules.
+    # None of the rules of the model.
     Control("quorum-alone", _QUORUM_ALONE, _calm(skew=0, mix="set get get"), 20),
     Control("strict-alone-set", _STRICT_ALONE, _calm(mix="set get"), 12),
     Control("strict-alone-mget", _STRICT_ALONE, _calm(skew=0, mix="set mget"), 14),

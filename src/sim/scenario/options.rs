@@ -194,6 +194,8 @@ pub struct Options {
     pub flood_commands: usize,
     /// The time before each flood, in microseconds.
     pub flood_interval_us: u64,
+    /// Whether the flooders choose `quorum`, at which their commands on different keys run apart.
+    pub floods_at_quorum: bool,
     /// The processor time that shards pay for their work.
     pub costs: Costs,
     /// The size of the pages of collections; 0 means the usual one.
@@ -332,6 +334,7 @@ impl Options {
             flooders: 0,
             flood_commands: 0,
             flood_interval_us: 0,
+            floods_at_quorum: false,
             costs: Costs::default(),
             page_bytes: 0,
             content_check_us: 0,

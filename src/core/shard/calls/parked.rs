@@ -63,7 +63,7 @@ pub(crate) struct WaitQueues {
     /// Reads of keys that a tentative write hides. Merges never wait here, because the peers must
     /// be able to judge one another's writes.
     pub(crate) unaccepted: Parked,
-    /// Whether such a key has been released since the logs last looked. They wait outside the queue.
+    /// Whether such a key has been released since the logs last looked, which wait elsewhere.
     pub(crate) has_revealed: bool,
     /// Tokens released in this step, each with the queue whose inputs are to run.
     pub(crate) freed: VecDeque<(Token, Queue)>,

@@ -1,3 +1,5 @@
+//! Tests of the model of Redis, and of the search for a serial order with it.
+
 use super::*;
 use crate::oracle::order::{STATES_MAX, check, has_order};
 use crate::workloads::{races, spanning};

@@ -41,9 +41,9 @@ pub(crate) struct Flooders {
 
 #[derive(Clone, Debug, Default)]
 struct Flooder {
-    /// The replies that have yet to come, without that to SELECT.
+    /// The replies that have yet to come, without those to the commands that set it up.
     awaited: usize,
-    is_selecting: bool,
+    setup_replies: usize,
     /// When it last got a reply, or began to wait for one.
     heard_us: u64,
 }
@@ -113,8 +113,11 @@ impl Flooders {
         }
         let (flooder, mut text) = (&mut self.each[index], String::new());
         if flooder.awaited == 0 {
-            (flooder.is_selecting, flooder.heard_us) = (true, now_us);
             text = String::from("SELECT 1\r\n");
+            if io.env.options.floods_at_quorum {
+                text.push_str("KV.CONSISTENCY LEVEL quorum\r\n");
+            }
+            (flooder.setup_replies, flooder.heard_us) = (text.lines().count(), now_us);
         }
         flooder.awaited += keys.len();
         for key in keys {
@@ -150,8 +153,11 @@ impl ClientFamily for Flooders {
         }
         let flooder = &mut self.each[client - self.connections.start];
         flooder.heard_us = io.env.now_us;
-        let skipped = usize::from(std::mem::take(&mut flooder.is_selecting));
-        for reply in replies::parse(bytes).into_iter().skip(skipped) {
+        for reply in replies::parse(bytes) {
+            if flooder.setup_replies > 0 {
+                flooder.setup_replies -= 1;
+                continue;
+            }
             let Some(awaited) = flooder.awaited.checked_sub(1) else {
                 io.truth.violate("V1 a request gets only one reply", format!("{reply:?}"));
                 break;

@@ -12,8 +12,8 @@
 //!
 //! If the outcome is unknown, any of the SETs may take effect without the others.
 //!
-//! A lone replica needs no verdict, only keys that no transaction has locked. There a run is atomic,
-//! so an `MSET` is one too.
+//! A lone replica needs no verdict, only keys that no transaction has locked. There a run is
+//! atomic, so an `MSET` is one too.
 
 use smallvec::SmallVec;
 

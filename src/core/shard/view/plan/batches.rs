@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | in a convergent bucket, which has no log, or with `allow_mult` | plain |
 //! | whose request id this shard knows from a plain write | plain |
-//! | at `strict`, of pipelined SETs or at a lone replica | a run, or a transaction after a refusal |
+//! | at `strict`, of pipelined SETs or at a lone replica | a run; if refused, a transaction |
 //! | at `strict`, unless a key keeps its siblings | transaction |
 //! | without a possible leader | transaction |
 //! | with so many possible leaders that its quorum or a majority needs one | plain |
