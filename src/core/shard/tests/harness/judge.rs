@@ -2,7 +2,7 @@
 
 use super::oracle::Fate;
 use super::world::{World, node_id};
-use crate::api::{Attempt, Consistency, Item, Op, Outcome, Reply, Request};
+use crate::api::{Attempt, BatchKind, Consistency, Item, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::{CallId, Message, ReadAnswer, ReplicaItem, Ticket};
@@ -183,9 +183,17 @@ impl World {
             let copies = |&dot: &Dot| {
                 (0..self.nodes.len()).filter(|&node| self.is_durable_at(node, key, dot)).count()
             };
-            // A withdrawn run has a dot too, and the log's may be only a vote at its second replica.
-            let dot =
-                self.oracle.dots_of(value).max_by_key(|dot| (dot.actor.is_log(), copies(dot)));
+            // No node holds the dots of a run that was withdrawn and then became a transaction.
+            let is_run = matches!(request.op, Op::Batch { kind: BatchKind::Run, .. });
+            let is_held = |dot: &Dot| {
+                let partition = usize::from(self.place(key).0.0);
+                self.nodes.iter().any(|node| {
+                    let table = &node.units[partition % node.units.len()].table;
+                    table.holds_durably(key).dots().any(|held| held == *dot)
+                })
+            };
+            let dots = self.oracle.dots_of(value).filter(|dot| !is_run || is_held(dot));
+            let dot = dots.max_by_key(copies);
             if let (Fate::Acknowledged { .. }, Some(dot)) = (fate, dot) {
                 self.check_durable(key, request, dot, 0);
             }
