@@ -246,6 +246,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "flood_commands", (0, 10_000), |o| Slot::Size(&mut o.flood_commands)),
     // The time before each flood. A flooder that still waits for replies leaves that flood out.
     setting("random", "flood_interval", ANY_TIME, |o| Slot::Time(&mut o.flood_interval_us)),
+    // Whether the flooders choose `quorum`, at which their commands on different keys run apart.
     setting("random", "floods_at_quorum", ANY, |o| Slot::Flag(&mut o.floods_at_quorum)),
     // Batches in ten that wait for one replica only.
     setting("random", "batches_at_one", (0, 10), |o| Slot::Byte(&mut o.batches_at_one)),
