@@ -46,7 +46,11 @@ class Order:
         reader = self.connect()
         for verb in "SET", "APPEND":
             keys = [f"{verb}:{it}" for it in KEYS]
-            with counting(self.nodes[0], lambda n: [(verb, key, "x" * n) for key in keys]):
+
+            def commands(n, verb=verb, keys=keys):
+                return [(verb, key, "x" * n) for key in keys]
+
+            with counting(self.nodes[0], commands):
                 for _ in range(25):
                     at_once = reader.call("MGET", *reversed(keys))
                     in_turn = reader.pipeline([("GET", it) for it in reversed(keys)])
@@ -57,7 +61,11 @@ class Order:
     def test_hot_keys_fail_no_read_of_many_keys(self):
         reader, keys = self.connect(), [f"many:{number}" for number in range(500)]
         for hot in 1, 3:
-            with counting(self.nodes[0], lambda n: [("SET", key, n) for key in keys[:hot]]):
+
+            def commands(n, hot=hot):
+                return [("SET", key, n) for key in keys[:hot]]
+
+            with counting(self.nodes[0], commands):
                 for _ in range(5):
                     values = reader.call("MGET", *keys)
                     self.assertEqual(values[hot:], [None] * (len(keys) - hot))
