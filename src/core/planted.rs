@@ -138,20 +138,8 @@ bugs! {
     PromiseNotDurable = "promise-not-durable",
     /// The parts of a cross-shard batch are logged as they arrive, not in one commit group. B1.
     BulkHalfApplied = "bulk-half-applied",
-    /// No node replays a batch whose coordinator died, so only some replica sets get their part.
-    /// B1.
-    BatchLeftHalf = "batch-left-half",
-    /// The batch log is deleted when the parts are sent, instead of when they are written. B1.
-    BatchLogForgotten = "batch-log-forgotten",
-    /// A batch proceeds when only one node may have its batch log. Recovery hears from the other
-    /// nodes that it is done, and deletes the log with half of the batch unwritten. B1.
-    BatchLogOfOne = "batch-log-of-one",
-    /// A part of a logged batch is refused if another request used its id, although the other parts
-    /// are written. B1.
-    OwedPartRefused = "owed-part-refused",
-    /// A replica remembers only the first of two requests with one id, so a logged batch's part
-    /// with a reused id is applied every time it arrives. A1, T1.
-    OwedPartForgotten = "owed-part-forgotten",
+    /// At `strict`, `MSET` stays a plain batch and `DEL` deletes its keys one by one. SP1.
+    StrictWritesNotIsolated = "strict-writes-not-isolated",
     /// A commit group is reported durable when it is written, before the fsync. W1, D1.
     AckBeforeSync = "ack-before-sync",
     /// A failed fsync is retried and its success trusted, although the pages were dropped. W1.
@@ -295,6 +283,10 @@ bugs! {
     UnknownRunRepeated = "unknown-run-repeated",
     /// Reads that share a message are answered whatever the other replica says. K1.
     SharedReadNotConfirmed = "shared-read-not-confirmed",
+    /// A read of several keys at `strict` shows its first collect, without comparing it.
+    CollectedOnce = "collected-once",
+    /// At `strict`, a pipelined command waits only for the earlier commands on its keys.
+    OrderedOnlyByKey = "ordered-only-by-key",
     /// A scan skips a partition in which just one replica of its quorum has no keys. Q1.
     ScanTrustsEmptyReplica = "scan-trusts-empty-replica",
     /// A flush deletes a string that was set after it began.
@@ -338,8 +330,6 @@ bugs! {
     CorruptNodeBootstraps = "corrupt-node-bootstraps",
     /// A key that is corrupt on every replica is repaired as absent. W7.
     LostKeyRepairedAsAbsent = "lost-key-repaired-as-absent",
-    /// A batch that is logged because its only leader is silent sends its log to that leader. V5.
-    BatchLogAtSickLeader = "batch-log-at-sick-leader",
     /// Recovery skips the votes that share a record. L1.
     SharedVotesNotRecovered = "shared-votes-not-recovered",
     /// A large value is freed with its vote, although the applied write refers to it. W2.
@@ -350,6 +340,8 @@ bugs! {
     OutrankedWriteAccepted = "outranked-write-accepted",
     /// The leader of a tentative write shows it before a peer has accepted it. K1.
     TentativeWriteShown = "tentative-write-shown",
+    /// A peer accepts pipelined SETs although one of them loses there, or its key is locked. K1.
+    RunAcceptedUnchecked = "run-accepted-unchecked",
     /// The health of a node ignores that a bucket is paused. HC1.
     HealthIgnoresPause = "health-ignores-pause",
     /// A write does not wake the clients that are blocked on its key. M6.
@@ -366,8 +358,6 @@ bugs! {
     PreReadLeavesSite = "pre-read-leaves-site",
     /// DEL and EXPIRE at `local` go through the log, which needs the other sites. V3.
     LocalDeleteUsesLog = "local-delete-uses-log",
-    /// A site replays another site's batch without asking whether it was completed.
-    BatchReplayedAbroad = "batch-replayed-abroad",
     /// The leader of a log reads a majority that misses the coordinator's site. L1.
     LogReadSkipsSite = "log-read-skips-site",
     /// The leader of a log replies before the coordinator's site has applied the write. L1.

@@ -153,11 +153,6 @@ impl Worker {
         self.store.observed.as_mut().map(std::mem::take).unwrap_or_default().into_iter()
     }
 
-    /// Logged batches that are not known to be done.
-    pub fn logged_batches(&self) -> usize {
-        self.shard.logged_batches()
-    }
-
     /// The blocked clients that wait for a wake-up.
     pub fn sleeping_clients(&self) -> usize {
         self.shard.sleeping_clients()
@@ -563,6 +558,10 @@ impl Direct for Worker {
 
     fn get(&mut self, now: Now, key: &Key) -> Result<Option<Entry>, Declined> {
         self.shard.get_direct(now, &mut self.store, key)
+    }
+
+    fn newest_put(&self, key: &Key) -> Option<Seq> {
+        self.shard.newest_direct_put(key)
     }
 
     fn set(&mut self, now: Now, key: &Key, value: Bytes) -> Result<(), Declined> {

@@ -25,8 +25,8 @@ pub enum InternalReply {
         written: Written,
         block: Box<BlockWritten>,
     },
-    /// Whether a replica has applied an earlier attempt of a MULTI as a batch. This reply never
-    /// leaves its shard.
+    /// Whether a replica has applied an earlier attempt as a plain batch. This reply never leaves
+    /// its shard.
     EarlierBatch {
         is_applied: bool,
     },
@@ -38,6 +38,10 @@ pub enum InternalReply {
     /// A reply without contents: a barrier has passed, a blocked client may try again, a
     /// partition has applied its part of a transaction, or an EXPLAIN need not read its key.
     Ack,
+    /// The replies to the first requests of a run. The others were not applied. This reply never
+    /// leaves its node.
+    #[serde(skip)]
+    Run(Vec<Reply>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ pub(crate) mod audience;
 mod bucket;
 mod cause;
 pub(crate) mod changes;
+pub(crate) mod collect;
 pub mod collection;
 mod conditional;
 mod consistency;
@@ -57,6 +58,7 @@ pub use bucket::{
 };
 pub use cause::{Cause, Fate, Version};
 pub use changes::Changes;
+pub use collect::{Collect, Observation};
 pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
 pub use consistency::Consistency;
 pub use convergent::ConvergentWrite;
@@ -193,16 +195,18 @@ pub enum WriteContext {
 /// The origin of a batch and its isolation requirement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchKind {
-    /// A client batch. If no node replicates all its keys, it uses a batch log and is not isolated.
+    /// A client's batch.
     #[default]
     Any,
-    /// A client batch that must be isolated, or else fails with `not_one_group`.
+    /// A client's batch that fails with `not_one_group` if it could only be written in parts.
     Isolated,
-    /// One replica group's part of a logged batch, sent by the batch's coordinator.
-    Part,
-    /// Part of a logged batch that another node replays for a failed coordinator. The batch was
-    /// logged at this time; newer values are not replaced.
-    Finish(Hlc),
+    /// The batch of a batch log, which an earlier release wrote at this time. Newer values are not
+    /// replaced.
+    Replay(Hlc),
+    /// Pipelined SETs. If the outcome is unknown, some may have been applied without the others.
+    Run,
+    /// A run at its keys' only replica.
+    LoneRun,
 }
 
 /// The parameters for one page of a scan.
@@ -237,6 +241,8 @@ pub struct Read {
     /// The rule that merges the siblings into one value; `None` if there is no rule or only one
     /// sibling.
     pub merge: Option<Merge>,
+    #[serde(skip)]
+    pub observation: Observation,
 }
 
 impl Read {
@@ -248,6 +254,7 @@ impl Read {
             vector_clock: VersionVector::new(),
             unsettled: PartitionClock::new(),
             merge,
+            observation: Observation::default(),
         }
     }
 }
@@ -460,16 +467,6 @@ impl Item {
     /// Bytes of key and value.
     pub fn bytes(&self) -> usize {
         self.key.bytes.len() + self.value.len()
-    }
-}
-
-impl BatchKind {
-    /// Whether this is part of a logged batch, which must eventually be applied.
-    pub fn is_owed(self) -> bool {
-        match self {
-            Self::Any | Self::Isolated => false,
-            Self::Part | Self::Finish(_) => true,
-        }
     }
 }
 

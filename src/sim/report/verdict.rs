@@ -11,7 +11,6 @@ use crate::trace::excuses::Harm;
 
 /// How the invariants about progress begin. Any other counts as one of safety.
 const OF_PROGRESS: &[&str] = &[
-    "B1 a logged batch completes",
     "C1 replicas converge without reads",
     "C2",
     "C4",
@@ -30,6 +29,7 @@ const OF_PROGRESS: &[&str] = &[
     "SP2",
     "SP4",
     "SP7",
+    "SS2",
     "V",
     "W5",
     "Z2",

@@ -9,9 +9,9 @@ use crate::shard::calls::operations::AnyOperation;
 use crate::shard::calls::{Context, Event, OperationId, Responder};
 use crate::shard::features::flush::UnfinishedFlushes;
 use crate::shard::features::{IndexFeed, Journal, Redis};
-use crate::shard::protocol::{CallId, Message, Seq};
+use crate::shard::protocol::{CallId, Message, Seq, Verdict};
 use crate::shard::replication::dedup::old_ids;
-use crate::shard::replication::{AntiEntropy, BatchLogs, ContentCheck, Hints};
+use crate::shard::replication::{AntiEntropy, ContentCheck, Hints};
 
 impl Features {
     /// Routes a response to its operation. Responses to finished operations are dropped.
@@ -58,8 +58,6 @@ impl Features {
             operation.resume(cx, id, &mut self.anti_entropy, event);
         } else if owner == TypeId::of::<Hints>() {
             operation.resume(cx, id, &mut self.hints, event);
-        } else if owner == TypeId::of::<BatchLogs>() {
-            operation.resume(cx, id, &mut self.batch_logs, event);
         } else if owner == TypeId::of::<Redis>() {
             operation.resume(cx, id, &mut self.redis, event);
         } else if owner == TypeId::of::<Journal>() {
@@ -99,6 +97,6 @@ fn on_stray_answer(cx: &mut Context<'_>, from: NodeId, id: OperationId, message:
         && cx.view.is_me(from)
     {
         let batch = cx.operations.call(id, 0).0;
-        cx.send_local(Seq(0), Message::Release { partition, batch });
+        cx.send_local(Seq(0), Message::Release { partition, batch, verdict: Verdict::Refused });
     }
 }

@@ -17,7 +17,9 @@ use crate::api::{
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::cluster::{Ballot, ClusterId, Hello, Layout, Role, node_id};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::shard::message::{CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Witness};
+use crate::shard::message::{
+    CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Verdict, Witness,
+};
 use crate::shard::{Message, Stamp};
 use crate::time::Hlc;
 
@@ -191,6 +193,7 @@ impl Draw {
             previous: self.flag(),
             is_timeout_chosen: false,
             variation: None,
+            collect: crate::api::Collect::No,
             context: true,
             session: self.maybe(|_| Box::default()),
         }
@@ -269,11 +272,10 @@ impl Draw {
     }
 
     fn batch_kind(&mut self) -> BatchKind {
-        match self.below(4) {
+        match self.below(3) {
             0 => BatchKind::Any,
             1 => BatchKind::Isolated,
-            2 => BatchKind::Part,
-            _ => BatchKind::Finish(Hlc(self.number())),
+            _ => BatchKind::Replay(Hlc(self.number())),
         }
     }
 
@@ -317,7 +319,13 @@ impl Draw {
             }
             2 => {
                 let items = self.list(Self::placed_item);
-                Message::ReplicateBatch { call, partition, left_ms, items }
+                Message::ReplicateBatch {
+                    call,
+                    partition,
+                    left_ms,
+                    items,
+                    is_tentative: self.below(2) == 0,
+                }
             }
             3 => {
                 let (key, full_up_to) = (self.key(), self.small());
@@ -341,7 +349,7 @@ impl Draw {
             6 => Message::Explain { call, partition, key: self.key() },
             7 => Message::Hold { call, partition, batch: self.number(), work: self.work() },
             8 => Message::Apply { call, partition, batch: self.number(), parts: self.0.random() },
-            9 => Message::Release { partition, batch: self.number() },
+            9 => Message::Release { partition, batch: self.number(), verdict: Verdict::Refused },
             10 => Message::CompareKeys { partition },
             _ => {
                 let clock = self.maybe(Self::partition_clock);

@@ -230,12 +230,6 @@ impl Process {
         lanes.flat_map(|lane| lane.worker.hints()).map(|(_, held)| held.hints).sum()
     }
 
-    /// Logged batches that are not known to be done.
-    pub(crate) fn logged_batches(&self) -> usize {
-        let lanes = self.running.iter().flat_map(|running| &running.lanes);
-        lanes.map(|lane| lane.worker.logged_batches()).sum()
-    }
-
     /// The blocked clients that wait for a wake-up.
     pub(crate) fn sleeping_clients(&self) -> usize {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);
@@ -1036,6 +1030,7 @@ impl Running {
             gauges: &self.gauges,
         };
         conn.connection.use_view(view);
+        conn.pipeline.use_facts(&facts);
         for call in conn.connection.join(&facts, Some(&mut self.frame)).1 {
             conn.pipeline.push(call, 0, view);
             self.next_call += 1;

@@ -1,16 +1,16 @@
 //! Clients that send RESP pipelines, and check every reply against a sequential model.
 //!
-//! Each client has a few keys of its own and two connections, which take turns at level `quorum`.
+//! Each client has a few keys of its own and two connections, which take turns at level `strict`.
 //! With sites, every other client stays in one site and uses `local`.
 //! Invariants: N1, every reply is that of a map to which the commands that were not refused are
 //! applied in order; N2, a command that overlaps an earlier write of unknown outcome in its
-//! pipeline is refused.
+//! pipeline is refused, and at `strict` so is any later command.
 //!
 //! A client that cannot know what its keys hold (an unknown outcome, a lost connection) moves on to
 //! new ones. So it does where the documentation promises less than the model: where a wrong clock
 //! has inverted two timestamps or decided an expiry, and where a disk has lost a write of the key.
 
-mod model;
+mod commands;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -20,6 +20,7 @@ use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use super::model::describe;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::pace;
@@ -27,7 +28,7 @@ use crate::clients::resp::replies::{self, Reply};
 use crate::machines::{Env, Family, SimEvent, SimRng};
 use crate::oracle::GroundTruth;
 use crate::oracle::clocks::{INVERTED_TIMESTAMPS, MISJUDGED_EXPIRY};
-use model::{BRIEF_TTL_MS, Command, INCREMENT, Model, SetOption};
+use commands::{BRIEF_TTL_MS, Command, INCREMENT, Keys, SetOption};
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
 const REFUSED_BEHIND_UNKNOWN: &str = "N2 nothing overtakes a write of unknown outcome";
@@ -51,7 +52,7 @@ pub(crate) struct PipelineClient {
     /// Its index among these clients.
     index: usize,
     random: Xoshiro256PlusPlus,
-    model: Model,
+    model: Keys,
     /// How often it has moved on to new keys.
     generation: u64,
     /// When it sent the first pipeline on the current keys.
@@ -73,6 +74,8 @@ struct Sent {
     at_us: u64,
     commands: Vec<Command>,
     preamble: usize,
+    /// Whether its commands wait for each other, whatever their keys are.
+    is_ordered: bool,
     /// Those to the preamble come first.
     replies: Vec<Reply>,
 }
@@ -83,7 +86,7 @@ impl PipelineClient {
             first,
             index,
             random: rng.at(Family::Wire, index, 0, 1),
-            model: Model::default(),
+            model: Keys::default(),
             generation: 0,
             since_us: None,
             written: 0,
@@ -137,6 +140,7 @@ impl PipelineClient {
             at_us: io.env.now_us,
             commands,
             preamble: PREAMBLE,
+            is_ordered: level == "strict",
             replies: Vec::new(),
         });
     }
@@ -168,8 +172,14 @@ impl PipelineClient {
         if !commands.is_empty() {
             io.send(connection, text.into());
             let at_us = io.env.now_us;
-            self.sent =
-                Some(Sent { connection, at_us, commands, preamble: 0, replies: Vec::new() });
+            self.sent = Some(Sent {
+                connection,
+                at_us,
+                commands,
+                preamble: 0,
+                is_ordered: false,
+                replies: Vec::new(),
+            });
         }
     }
 
@@ -184,7 +194,7 @@ impl PipelineClient {
     fn check(&mut self, io: &mut Io<'_>, sent: &Sent) {
         let mut unknown: BTreeSet<&String> = BTreeSet::new();
         for (command, reply) in sent.commands.iter().zip(&sent.replies[sent.preamble..]) {
-            let (found, keys) = (command.describe(reply), command.keys());
+            let (found, keys) = (describe(&command.line(), reply), command.keys());
             let turn = sent.connection - self.first + 1;
             write!(self.transcript, " ({turn}) {} -> {found:.40};", command.line())
                 .expect("writing to a String cannot fail");
@@ -194,7 +204,9 @@ impl PipelineClient {
                     return self.move_on();
                 }
                 unknown.extend(keys.into_iter().filter(|_| error.starts_with("UNKNOWN")));
-            } else if keys.iter().any(|key| unknown.contains(key)) {
+            } else if sent.is_ordered && !unknown.is_empty()
+                || keys.iter().any(|key| unknown.contains(key))
+            {
                 // A single node applies blind writes in order without holding them back.
                 if io.env.options.founders() > 1 {
                     self.report(io.truth, REFUSED_BEHIND_UNKNOWN, keys[0], "a refusal");
@@ -255,7 +267,7 @@ impl PipelineClient {
     fn move_on(&mut self) {
         self.generation += 1;
         self.since_us = None;
-        self.model = Model::default();
+        self.model = Keys::default();
         self.transcript.clear();
     }
 }

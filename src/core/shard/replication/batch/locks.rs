@@ -16,17 +16,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::failover;
+use super::pre_read::late_since;
+use super::run::{self, OpenKey};
 use crate::api::deadline::Deadline;
 use crate::api::{BatchKind, Fault, Item};
 use crate::causality::{Entry, NodeId, Object, Overwrite, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{SHARDS_MAX, TIMEOUT_MS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
 use crate::shard::calls::held::Waits;
 use crate::shard::calls::{Context, Fetch, Waiting, fetch};
-use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, faults};
+use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, Verdict, faults};
 use crate::shard::replica::{
     Duty, Group, Record, Records, Seen, Write, WriteEffect, WriteIdentity,
 };
@@ -42,6 +42,8 @@ pub(crate) const HOLD_REQUESTS: usize = SHARDS_MAX as usize;
 #[derive(Debug, Default)]
 pub(crate) struct BatchLocks {
     parts: BTreeMap<u64, Part>,
+    /// The written keys of the runs that this node leads, which stay locked until their verdict.
+    runs: BTreeMap<u64, Vec<OpenKey>>,
 }
 
 /// Identifies one shard's part of a batch.
@@ -59,9 +61,12 @@ pub(crate) struct Address {
 #[derive(Debug)]
 struct Part {
     address: Address,
-    /// Whether these keys belong to a logged batch.
-    is_logged: bool,
+    /// Whether these keys come from a batch log, and must be written whatever their id has done.
     is_replay: bool,
+    /// Whether they belong to a run, of this node or another.
+    is_run: bool,
+    /// Whether that run needs the verdict of a peer.
+    is_tentative: bool,
     /// Changes whose keys are not locked yet, the next one last.
     left: Vec<Change>,
     /// Changes whose keys are locked, each with the key's stored object.
@@ -81,6 +86,7 @@ fn apply_change(
     cx: &mut Context<'_>,
     change: Change,
     stored: &Object,
+    is_run: bool,
 ) -> (Result<Record, Record>, Option<(PartitionId, ReplicaItem)>) {
     let (key, partition) = (change.key().clone(), change.partition());
     let (record, item) = match change {
@@ -99,6 +105,7 @@ fn apply_change(
             };
             (record, Some((partition, item)))
         }
+        Change::Merge(_, item) if is_run && run::is_known(cx, partition, &item) => (None, None),
         Change::Merge(_, item) => {
             let newest = item.object.entries.iter().map(|entry| entry.hlc).max();
             if newest.is_some_and(|hlc| !cx.observe_timestamp(hlc)) {
@@ -118,11 +125,8 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
         HoldWork::Put { given, kind, items, .. } => {
             for (partition, Item { key, value, .. }) in items {
                 let identity = given.map(|id| WriteIdentity::of_item(id, *kind, key, value));
-                match cx.requests.check_identity(key.token, identity) {
-                    Err(fault) if kind.is_owed() && is_reuse(&fault) => {
-                        sometimes!("a part of a logged batch was applied under a reused id");
-                    }
-                    checked => checked?,
+                if !matches!(kind, BatchKind::Replay(_)) {
+                    cx.requests.check_identity(key.token, identity)?;
                 }
                 let owned = cx.partitions.owned(*partition).filter(|_| cx.view.serves(*partition));
                 let owned = owned.ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
@@ -139,7 +143,7 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
             }
             cx.require(Duty::StoreValues)?;
         }
-        HoldWork::Merge(items) => {
+        HoldWork::Merge(items) | HoldWork::Accept(items) => {
             let layout = cx.view.layout().ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
             for (partition, item) in items {
                 let is_right = item.key.token.partition(layout.partitions) == *partition;
@@ -195,23 +199,24 @@ fn refuse(cx: &mut Context<'_>, part: &Part, fault: Fault) {
     answer_hold(cx, part.address, Some(fault));
 }
 
+/// Refuses a run at the key that is next. A peer also refuses every later copy of it.
+fn refuse_run(cx: &mut Context<'_>, part: &Part) {
+    if let Some(Change::Merge(partition, item)) = part.left.last() {
+        serve::tentative::remember_refusal(cx, *partition, std::slice::from_ref(item));
+    }
+    refuse(cx, part, Fault::KeyInUse);
+}
+
 fn answer_hold(cx: &mut Context<'_>, address: Address, refusal: Option<Fault>) {
     let Address { call, partition, .. } = address;
     cx.send_local(Seq(0), Message::Held { call, partition, refusal });
-}
-
-/// Whether a write was refused because its id belongs to another request.
-fn is_reuse(fault: &Fault) -> bool {
-    if planted(Bug::OwedPartRefused) {
-        return false;
-    }
-    matches!(fault, Fault::RequestIdReused { .. })
 }
 
 impl BatchLocks {
     /// Whether a batch holds keys of a partition, or is waiting for some.
     pub(crate) fn has_keys_of(&self, partition: PartitionId) -> bool {
         self.changes().any(|change| change.partition() == partition)
+            || self.runs.values().flatten().any(|open| open.partition == partition)
     }
 
     /// Whether a batch that this node leads has keys in `partition`, and so will mint dots there.
@@ -226,7 +231,7 @@ impl BatchLocks {
 
     /// Number of batches in which this shard takes part.
     pub(crate) fn len(&self) -> usize {
-        self.parts.len()
+        self.parts.len() + self.runs.len()
     }
 
     /// Starts locking this shard's keys of a batch.
@@ -243,8 +248,11 @@ impl BatchLocks {
         if let Err(fault) = check_part(cx, &work) {
             return answer_hold(cx, address, Some(fault));
         }
-        let is_logged = matches!(&work, HoldWork::Put { kind, .. } if kind.is_owed());
-        let is_replay = matches!(&work, HoldWork::Put { kind: BatchKind::Finish(_), .. });
+        let is_replay = matches!(&work, HoldWork::Put { kind: BatchKind::Replay(_), .. });
+        let is_tentative =
+            matches!(&work, HoldWork::Put { kind: BatchKind::Run, .. } | HoldWork::Accept(_));
+        let is_run =
+            is_tentative || matches!(&work, HoldWork::Put { kind: BatchKind::LoneRun, .. });
         let mut left: Vec<Change> = match work {
             HoldWork::Put { rid, given, attempt, kind, items } => items
                 .into_iter()
@@ -252,9 +260,12 @@ impl BatchLocks {
                     let (seen, hlc) = match kind {
                         // A replay supersedes nothing: only wall clocks could tell what it would
                         // have replaced, and they may be wrong.
-                        BatchKind::Finish(logged) => (Seen::Upto(VersionVector::new()), logged),
-                        BatchKind::Any | BatchKind::Isolated | BatchKind::Part => {
-                            let late = failover::late_since(cx, given, &key);
+                        BatchKind::Replay(logged) => (Seen::Upto(VersionVector::new()), logged),
+                        BatchKind::Any
+                        | BatchKind::Isolated
+                        | BatchKind::Run
+                        | BatchKind::LoneRun => {
+                            let late = late_since(cx, given, &key);
                             let adds = cx
                                 .view
                                 .layout()
@@ -272,13 +283,13 @@ impl BatchLocks {
                     Change::Put(partition, write)
                 })
                 .collect(),
-            HoldWork::Merge(items) => {
+            HoldWork::Merge(items) | HoldWork::Accept(items) => {
                 items.into_iter().map(|(partition, item)| Change::Merge(partition, item)).collect()
             }
         };
         left.sort_unstable_by(|one, other| other.key().cmp(one.key()));
         let taken = Vec::with_capacity(left.len());
-        let part = Part { address, is_logged, is_replay, left, taken };
+        let part = Part { address, is_replay, is_run, is_tentative, left, taken };
         let replaced = self.parts.insert(address.batch, part);
         assert!(replaced.is_none(), "a batch asks each shard once");
         self.lock_keys(cx, address.batch);
@@ -292,6 +303,9 @@ impl BatchLocks {
             // Keys with the same token share one lock.
             let is_held = part.taken.last().is_some_and(|(last, _)| last.key().token == token);
             if !is_held && cx.queues.parked.blocks(token) {
+                if part.is_tentative && change.yields_to_lock(cx) {
+                    return refuse_run(cx, &part);
+                }
                 sometimes!("a batch waited for a key");
                 return self.wait_for(cx, token, batch, part);
             }
@@ -308,6 +322,9 @@ impl BatchLocks {
             {
                 return refuse(cx, &part, Fault::TimedOut);
             }
+            if part.is_run && !change.may_be_in_run(cx, &stored, part.is_tentative) {
+                return refuse_run(cx, &part);
+            }
             if !is_held {
                 cx.queues.parked.hold(token);
             }
@@ -318,12 +335,12 @@ impl BatchLocks {
                 write.done = cx.requests.earlier_attempt(token, write.identity);
                 let mut checked = cx.requests.check_identity(token, write.identity);
                 checked = check_age(cx, *partition, write, &stored, part.is_replay).and(checked);
-                if write.keeps_losers && write.done.is_none() && !part.is_logged {
+                if write.keeps_losers && write.done.is_none() {
                     let value = write.value.as_ref();
                     checked = checked.and(write.seen.check_siblings(&stored, write.rid, value));
                 }
                 if let Err(fault) = checked
-                    && !(part.is_logged && is_reuse(&fault))
+                    && !part.is_replay
                 {
                     if !is_held {
                         part.taken.push((change, stored));
@@ -333,7 +350,9 @@ impl BatchLocks {
                 }
             }
             let owned = cx.partitions.owned(change.partition()).expect("it was checked as owned");
-            if !matches!(&change, Change::Put(_, write) if owned.has_retry_marker(write, &stored)) {
+            let has_marker =
+                matches!(&change, Change::Put(_, write) if owned.has_retry_marker(write, &stored));
+            if !has_marker && !part.is_tentative {
                 change.drop_replaced_payloads(&mut stored);
             }
             part.taken.push((change, stored));
@@ -373,12 +392,18 @@ impl BatchLocks {
             .collect();
         let mut records = Records::with_capacity(part.taken.len());
         let mut items = Vec::new();
-        let mut unchanged = None;
+        let (mut unchanged, mut open) = (None, Vec::new());
         for (change, stored) in part.taken {
-            let (record, item) = apply_change(cx, change, &stored);
+            let (record, item) = apply_change(cx, change, &stored, part.is_run);
             match record {
                 Ok(record) => records.push(Box::new(record)),
                 Err(again) => unchanged = unchanged.or(Some(again)),
+            }
+            if let Some(&(partition, ref item)) = item.as_ref().filter(|_| part.is_tentative) {
+                let (key, dot) = (item.key.clone(), item.dots[0]);
+                let owned = cx.partitions.owned_mut(partition).expect("it minted this");
+                owned.tentative.open(key.token, dot);
+                open.push(OpenKey { key, partition, dot, previous: stored });
             }
             items.extend(item);
         }
@@ -388,7 +413,11 @@ impl BatchLocks {
         }
         let group = (parts > 1).then_some(Group { id: batch, parts });
         let depends_on = cx.partitions.store(cx.table, records, group);
-        cx.queues.unlock(tokens);
+        if open.is_empty() {
+            cx.queues.unlock(tokens);
+        } else {
+            self.runs.insert(batch, open);
+        }
         if waits.is_empty() {
             cx.send_local(depends_on, Message::Applied { call, items });
         } else {
@@ -397,12 +426,26 @@ impl BatchLocks {
         }
     }
 
-    /// Releases the locks of an aborted batch.
-    pub(crate) fn on_release(&mut self, cx: &mut Context<'_>, from: NodeId, batch: u64) {
-        if cx.view.is_me(from)
-            && let Some(part) = self.parts.remove(&batch)
-        {
+    /// Releases the locks of an aborted batch, or of a run that has its verdict.
+    pub(crate) fn on_release(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        batch: u64,
+        verdict: Verdict,
+    ) {
+        if !cx.view.is_me(from) {
+            return;
+        }
+        if let Some(part) = self.parts.remove(&batch) {
             cx.queues.unlock(part.tokens());
+        } else if let Some(keys) = self.runs.remove(&batch) {
+            let mut tokens: Vec<Token> = keys.iter().map(|open| open.key.token).collect();
+            tokens.dedup();
+            cx.queues.unlock(tokens);
+            if let Some(put) = run::end(cx, keys, verdict) {
+                cx.send_local(put, Message::Applied { call: CallId(batch), items: Vec::new() });
+            }
         }
     }
 
@@ -438,6 +481,26 @@ impl Change {
     fn partition(&self) -> PartitionId {
         match self {
             Self::Put(partition, _) | Self::Merge(partition, _) => *partition,
+        }
+    }
+
+    /// Whether a run is refused instead of waiting for this blocked key. At its leader one run may
+    /// wait for each key, so that no long queue forms.
+    fn yields_to_lock(&self, cx: &Context<'_>) -> bool {
+        let (parked, token) = (&cx.queues.parked, self.key().token);
+        parked.is_held(token)
+            && match self {
+                Self::Put(..) => parked.has_inputs(token),
+                Self::Merge(partition, item) => !run::is_known(cx, *partition, item),
+            }
+    }
+
+    fn may_be_in_run(&self, cx: &Context<'_>, stored: &Object, has_peers: bool) -> bool {
+        match self {
+            Self::Put(_, write) => run::may_replace(cx, &write.key, stored, has_peers),
+            Self::Merge(partition, item) => {
+                run::is_known(cx, *partition, item) || run::may_accept(cx, *partition, item, stored)
+            }
         }
     }
 

@@ -1,22 +1,23 @@
 //! Atomic batches whose keys are all replicated on one node.
 //!
-//! The batch's leader is a replica of every key. If no such node is reachable, the batch uses a
-//! batch log (`logged.rs`) or fails with `not_one_group`. The leader's shards lock their keys in
-//! ascending order, write them as one atomic WAL group, and unlock. Every other replica is then
-//! sent the items that it owns and does the same. The batch is acknowledged when, in each replica
-//! set, as many replicas as the consistency level requires have all their items on stable storage.
+//! The batch's leader is a replica of every key. Its shards lock their keys in ascending order,
+//! write them as one atomic WAL group, and unlock. Every other replica is then sent the items that
+//! it owns and does the same. The batch is acknowledged when, in each replica set, as many replicas
+//! as the consistency level requires have all their items on stable storage.
+//!
+//! `view/plan/batches.rs` decides which batches take this path. Nearly all that have no such leader
+//! are transactions, and `parts.rs` writes the rest.
 //!
 //! Messages between the shards of a node are never lost or duplicated, and the shards crash
 //! together. So nothing here is retried, and locks need no timeout: every batch is either applied
 //! or released. If a `Release` overtakes its `Hold`, the response to the `Hold` triggers another
 //! `Release`.
 
-pub(crate) mod failover;
 pub(crate) mod locks;
-pub(crate) mod log;
-pub(crate) mod log_recovery;
-pub(crate) mod logged;
+mod parts;
 mod pre_read;
+pub(crate) mod replay;
+mod run;
 
 use std::collections::BTreeSet;
 
@@ -33,16 +34,16 @@ use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::BATCHES_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::shard::calls::{
-    Collector, Context, Event, Next, Operation, OperationId, Responder, order,
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Responder, order,
 };
 use crate::shard::protocol::{
-    CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, overloaded,
+    CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, Verdict, overloaded,
 };
-use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet, ShardView};
-use crate::time::Mono;
+use crate::shard::view::plan::possible_leaders;
+use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, ReplicaSet, ShardView};
+use crate::time::{Hlc, Mono};
 use locks::HOLD_REQUESTS;
-use log::Deletion;
-use logged::LoggedBatchOp;
+use parts::PartsOp;
 use pre_read::PreReads;
 
 /// A batch that the shards of this node execute together.
@@ -76,7 +77,12 @@ enum Goal {
     /// This node is the leader of a client's batch.
     Write(Box<Writing>),
     /// This node merges a batch replicated by another leader.
-    Merge { node: NodeId, call: CallId },
+    Merge {
+        node: NodeId,
+        call: CallId,
+        /// The first event of a run, by which a second copy of its message is recognised.
+        run: Option<(PartitionId, Dot)>,
+    },
 }
 
 /// A client's batch.
@@ -95,6 +101,8 @@ struct Writing {
     /// add.
     items: Vec<(PartitionId, ReplicaItem)>,
     locked: LockedReplicas,
+    /// Set for a run, until it has its verdict.
+    run: Option<run::Asked>,
     /// The resulting dots, if a session needs them.
     events: Option<Vec<(PartitionId, Dot)>>,
     /// The request to forward if a local shard refuses, and the nodes that could take it.
@@ -112,6 +120,8 @@ enum Stage {
     Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
     /// Replicating: the other replicas have been sent their items.
     Replicating { replicas: Collector },
+    /// All peers have refused a run: `left` shards have yet to make its withdrawal durable.
+    Withdrawing { left: usize },
     /// A merge is durable, and its last acknowledgement waits for a transaction.
     Held,
 }
@@ -122,15 +132,24 @@ pub(crate) fn begin(
     origin: Origin,
     mut request: Request,
 ) -> Result<(), Fault> {
-    if adds_siblings(cx.view, &request.op)
-        && let Op::Batch { kind: kind @ BatchKind::Any, .. } = &mut request.op
-    {
-        *kind = BatchKind::Isolated;
+    if run::is_run(cx, &request) {
+        return run::begin(cx, origin, request);
+    } else if let Op::Batch { kind: kind @ BatchKind::Run, .. } = &mut request.op {
+        *kind = BatchKind::Any;
     }
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
-    let may_be_logged = matches!(request.op, Op::Batch { kind: BatchKind::Any, .. });
-    if may_be_logged && !place.replica_set.iter().any(|&node| cx.view.reaches(node)) {
-        return LoggedBatchOp::begin(cx, origin, request, Vec::new(), &replica_sets, None);
+    if !place.replica_set.iter().any(|&node| cx.view.reaches(node))
+        && let Op::Batch { kind, .. } = request.op
+        && kind != BatchKind::Isolated
+        && !(kind == BatchKind::Any && adds_siblings(cx.view, &request.op))
+        && let parts = parts::split(cx.view, &request, kind)?
+        && parts.len() > 1
+    {
+        check_reachable(cx.view, &request, &replica_sets)?;
+        cx.check_clock(&request.op)?;
+        parts::check_id(cx, &request, kind)?;
+        PartsOp::begin(cx, origin, parts);
+        return Ok(());
     }
     if place.replica_set.is_empty() {
         sometimes!("a batch was refused because no node replicates all its keys");
@@ -139,12 +158,15 @@ pub(crate) fn begin(
     let others = order::peers(cx.view, Quorum::one(&place.replica_set));
     if cx.view.me().is_some_and(|me| place.replica_set.contains(&me)) {
         check_reachable(cx.view, &request, &replica_sets)?;
-        let has_way_out = !others.is_empty() || failover::needs_log(cx.view, &request, &place);
-        if has_way_out && check_disk(cx, &request, &replica_sets).is_err() {
-            ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
-            return Ok(());
+        if let Err(fault) = check_disk(cx, &request, &replica_sets) {
+            if !others.is_empty() {
+                ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
+                return Ok(());
+            } else if has_other_path(cx, &request) {
+                return Err(fault);
+            }
         }
-        let elsewhere = has_way_out.then(|| (place, request.clone(), others));
+        let elsewhere = (!others.is_empty()).then(|| (place, request.clone(), others));
         return lead_batch(cx, origin, request, elsewhere);
     }
     if others.is_empty() {
@@ -155,41 +177,25 @@ pub(crate) fn begin(
     Ok(())
 }
 
-/// Whether a batch writes to a bucket with `allow_mult`. It must then be isolated, because a batch
-/// that is logged can no longer be refused at the sibling limit.
+/// Whether a batch writes to a bucket with `allow_mult`. It must then stay in one piece, so that
+/// it can be refused whole at the sibling limit.
 fn adds_siblings(view: &ShardView, op: &Op) -> bool {
     view.layout()
         .zip(items(op).first())
         .is_some_and(|(layout, item)| layout.allows_mult(item.key.bucket))
 }
 
-/// Starts a batch that may also delete keys, in which case it always uses a batch log.
-pub(crate) fn begin_with_deletions(
-    cx: &mut Context<'_>,
-    origin: Origin,
-    request: Request,
-    deletions: Vec<Deletion>,
-) -> Result<(), Fault> {
-    if deletions.is_empty() {
-        return begin(cx, origin, request);
-    }
-    if adds_siblings(cx.view, &request.op) {
-        return Err(Fault::NotOneGroup);
-    }
-    let written = items(&request.op).iter().map(|item| &item.key);
-    let keys = written.chain(deletions.iter().map(|deletion| &deletion.key));
-    let places: Vec<_> = keys.map(|key| cx.view.place(key)).collect::<Result<_, _>>()?;
-    Quorum::of_write(cx.view, &request, &places[0].replica_set)?;
-    let partitions = places.iter().map(|place| place.partition);
-    let replica_sets = write_sets(cx.view, Demand::of_write(&request), partitions);
-    LoggedBatchOp::begin(cx, origin, request, deletions, &replica_sets, None)
+/// Whether a request is a batch that need not wait for a sick leader, because it can be a
+/// transaction.
+pub(crate) fn has_other_path(cx: &Context<'_>, request: &Request) -> bool {
+    matches!(request.op, Op::Batch { .. }) && cx.plan_internal(request) != Path::Plain
 }
 
 /// Coordinates a batch that another node forwarded to this one.
 pub(crate) fn on_forward(
     cx: &mut Context<'_>,
     origin: Origin,
-    mut request: Request,
+    request: Request,
 ) -> Result<(), Fault> {
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
     if cx.view.me().is_none_or(|me| !place.replica_set.contains(&me)) {
@@ -197,19 +203,24 @@ pub(crate) fn on_forward(
     }
     check_reachable(cx.view, &request, &replica_sets)?;
     check_disk(cx, &request, &replica_sets)?;
-    failover::remember_as_logged(&mut request, &place);
     lead_batch(cx, origin, request, None)
 }
 
 /// Atomically merges this node's share of a batch that another replica coordinated.
 pub(crate) fn on_replicate(
     cx: &mut Context<'_>,
-    from: NodeId,
-    call: CallId,
+    (from, call): (NodeId, CallId),
     left_ms: u32,
     items: Vec<(PartitionId, ReplicaItem)>,
+    is_tentative: bool,
 ) {
-    let goal = Goal::Merge { node: from, call };
+    let run = events_of(items.get(..usize::from(is_tentative)).unwrap_or_default()).pop();
+    let is_same = |batch: &BatchOp| matches!(batch.goal, Goal::Merge { run: of, .. } if of == run);
+    // A second copy would find the keys locked, and refuse what the first is about to accept.
+    if run.is_some() && cx.operations.iter().any(is_same) {
+        return;
+    }
+    let goal = Goal::Merge { node: from, call, run };
     let bytes = items.iter().map(|(_, item)| item_bytes(item)).sum();
     let mut keys: Vec<&Key> = items.iter().map(|(_, item)| &item.key).collect();
     keys.sort_unstable();
@@ -219,7 +230,8 @@ pub(crate) fn on_replicate(
     if check_room(cx, bytes).is_err() {
         return cx.ack(Seq(0), from, call, Some(Nack::Overloaded));
     }
-    let parts = split_by_shard(cx, items, |(partition, _)| *partition, HoldWork::Merge);
+    let work = if is_tentative { HoldWork::Accept } else { HoldWork::Merge };
+    let parts = split_by_shard(cx, items, |(partition, _)| *partition, work);
     begin_locking(cx, goal, None, bytes, left_ms, parts);
 }
 
@@ -231,20 +243,19 @@ fn common_replicas(
 ) -> Result<(KeyPlacement, Vec<ReplicaSet>), Fault> {
     let keys = items(&request.op).iter().map(|item| &item.key);
     let mut replica_sets: Vec<ReplicaSet> = Vec::new();
-    let mut common: Option<(PartitionId, Vec<NodeId>)> = None;
-    for key in keys {
+    let mut first = None;
+    for key in keys.clone() {
         let KeyPlacement { partition, replica_set } = view.place(key)?;
-        let (_, nodes) = common.get_or_insert_with(|| (partition, replica_set.to_vec()));
+        first.get_or_insert(partition);
         if replica_sets.iter().all(|other| other[..] != replica_set[..]) {
-            nodes.retain(|node| replica_set.contains(node));
             Quorum::of_write(view, request, &replica_set)?;
             replica_sets.push(replica_set);
         }
     }
-    let (partition, mut nodes) =
-        common.ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
+    let partition =
+        first.ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
     let demand = Demand::of_write(request);
-    nodes.retain(|&node| !demand.is_local() || view.is_near(node));
+    let nodes = possible_leaders(view, demand, keys);
     if let Some(layout) = view.layout().filter(|layout| layout.stage().is_some()) {
         let ids = items(&request.op).iter().map(|item| item.key.token.partition(layout.partitions));
         replica_sets = write_sets(view, demand, ids);
@@ -288,15 +299,6 @@ fn lead_batch(
     request: Request,
     elsewhere: Option<(KeyPlacement, Request, Vec<NodeId>)>,
 ) -> Result<(), Fault> {
-    if let Op::Batch { items, kind: BatchKind::Finish(_) } = &request.op
-        && items.iter().any(|item| cx.view.is_misplaced(&item.key))
-    {
-        // The bucket was empty when its policy changed, so no part of this batch is stored. It was
-        // never acknowledged, and its replay drops every part.
-        let reply = Reply::BatchWritten { count: 0, isolated: false, events: Vec::new() };
-        cx.answer(origin, Seq(0), reply);
-        return Ok(());
-    }
     cx.view.check_placement(&request.op)?;
     let bucket = request.op.bucket();
     if let Err(fault) = cx.check_clock(&request.op) {
@@ -341,6 +343,7 @@ fn lead_batch(
         needs_markers,
         items,
         locked: LockedReplicas::default(),
+        run: (kind == BatchKind::Run).then(run::Asked::new),
         events,
         elsewhere,
     };
@@ -350,9 +353,7 @@ fn lead_batch(
 
 /// Fails if this many more bytes would exceed the shard's limit on batches in flight.
 fn check_room(cx: &Context<'_>, bytes: usize) -> Result<(), Fault> {
-    let logged = cx.operations.iter().map(LoggedBatchOp::bytes);
-    let under_way: usize =
-        cx.operations.iter::<BatchOp>().map(|batch| batch.bytes).chain(logged).sum();
+    let under_way: usize = cx.operations.iter::<BatchOp>().map(|batch| batch.bytes).sum();
     if under_way > 0 && under_way + bytes > BATCHES_BYTES_MAX {
         return Err(overloaded("too many batches are in progress"));
     }
@@ -480,6 +481,10 @@ impl BatchOp {
         cx: &mut Context<'_>,
         more: Vec<(PartitionId, ReplicaItem)>,
     ) -> Next<Self> {
+        if let Stage::Withdrawing { left } = &mut self.stage {
+            *left -= 1;
+            return if *left > 0 { Some(self) } else { self.refuse_finally(cx, Fault::KeyInUse) };
+        }
         let Stage::Applying { left, items } = &mut self.stage else { return Some(self) };
         items.extend(more);
         *left -= 1;
@@ -488,7 +493,7 @@ impl BatchOp {
         }
         let items = std::mem::take(items);
         match &self.goal {
-            Goal::Merge { node, call } => {
+            Goal::Merge { node, call, .. } => {
                 sometimes!("a replicated batch was merged");
                 let is_locked = self.locked_parts > 0;
                 cx.ack(Seq(0), *node, *call, is_locked.then_some(Nack::Locked));
@@ -504,7 +509,7 @@ impl BatchOp {
     fn on_part_free(mut self: Box<Self>, cx: &mut Context<'_>, me: NodeId) -> Next<Self> {
         self.locked_parts -= 1;
         match (&mut self.goal, &self.stage, self.locked_parts) {
-            (Goal::Merge { node, call }, Stage::Held, 0) => {
+            (Goal::Merge { node, call, .. }, Stage::Held, 0) => {
                 cx.ack(Seq(0), *node, *call, None);
                 None
             }
@@ -575,6 +580,10 @@ impl BatchOp {
                 self.answer_unknown(cx, LockedReplicas::DETAIL);
                 None
             }
+            Stage::Withdrawing { .. } => {
+                self.answer_unknown(cx, "the coordinator has not yet made its withdrawal durable");
+                None
+            }
             Stage::Held => None,
         }
     }
@@ -617,7 +626,10 @@ impl BatchOp {
     fn release(&self, cx: &mut Context<'_>, count: usize) {
         let batch = self.batch(cx);
         for part in &self.parts[..count] {
-            cx.send_local(Seq(0), Message::Release { partition: part.partition, batch });
+            cx.send_local(
+                Seq(0),
+                Message::Release { partition: part.partition, batch, verdict: Verdict::Refused },
+            );
         }
     }
 
@@ -627,7 +639,6 @@ impl BatchOp {
             && may_succeed_elsewhere(&fault)
             && let Some(origin) = writing.origin
             && let Some(elsewhere) = writing.elsewhere.take()
-            && (!elsewhere.2.is_empty() || failover::is_sickness(&fault))
         {
             sometimes!("a batch that was refused locally was forwarded");
             let (place, mut request, nodes) = *elsewhere;
@@ -641,7 +652,7 @@ impl BatchOp {
     fn refuse_finally(&self, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
         match self.goal {
             Goal::Write(ref writing) => cx.fail(writing.origin?, fault),
-            Goal::Merge { node, call } => cx.ack(Seq(0), node, call, Some(nack(&fault))),
+            Goal::Merge { node, call, .. } => cx.ack(Seq(0), node, call, Some(nack(&fault))),
         }
         None
     }
@@ -653,6 +664,10 @@ impl BatchOp {
         items: Vec<(PartitionId, ReplicaItem)>,
     ) -> Next<Self> {
         let Goal::Write(writing) = &mut self.goal else { unreachable!("a merge is not sent on") };
+        if writing.run.is_some() && writing.origin.is_none() {
+            self.announce(cx, Verdict::Unknown);
+            return None;
+        }
         if let Some(events) = &mut writing.events {
             *events = events_of(&items);
         }
@@ -675,22 +690,30 @@ impl BatchOp {
         } else {
             Vec::new()
         };
-        for (index, &node) in
-            replicas.iter().enumerate().filter(|(_, node)| !relayed.contains(*node))
-        {
-            let owns =
-                |id: PartitionId| cx.view.layout().is_some_and(|layout| layout.holds(node, id));
-            let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
-            let call = cx.operations.call(self.id, FIRST_REPLICA_REQUEST + index);
-            let partition = items.first().expect("a member owns a key of the batch").0;
-            let message = Message::ReplicateBatch { call, partition, left_ms, items };
-            cx.send(Seq(0), node, message);
+        // After a ring change, a run's verdict needs a peer that is still in every replica set.
+        let may_judge = |node: NodeId| {
+            let has =
+                |set: &[NodeId]| set.contains(&node) && set.iter().any(|&it| cx.view.is_me(it));
+            let mut sets = items.iter().map(|(id, _)| cx.view.replicas(*id));
+            cx.view.reaches(node) && sets.all(|set| set.len() == 3 && has(set))
+        };
+        let mut replicas = Collector::of_all(replicas, cx.now.mono, self.deadline);
+        if let Some(asked) = &mut writing.run {
+            for call in replicas.iter_mut() {
+                if !may_judge(call.node) {
+                    call.state = CallState::Lost;
+                } else if !asked.contains(&call.node) {
+                    asked.push(call.node);
+                }
+            }
+        }
+        for (index, node) in replicas.waiting().filter(|(_, node)| !relayed.contains(node)) {
+            send_items(cx, (self.id, index), node, &items, left_ms, writing.run.is_some());
         }
         (writing.items, writing.locked) = (items, LockedReplicas::default());
         if let Some(me) = cx.view.me().filter(|_| self.locked_parts > 0) {
             writing.locked.insert(me);
         }
-        let replicas = Collector::of_all(replicas, cx.now.mono, self.deadline);
         self.stage = Stage::Replicating { replicas };
         self.advance(cx)
     }
@@ -701,6 +724,9 @@ impl BatchOp {
         else {
             unreachable!("only a client's batch is spread");
         };
+        if writing.run.is_some() {
+            return self.await_verdict(cx);
+        }
         let origin = writing.origin?;
         let has_quorums = |has: fn(&Collector, NodeId) -> bool| {
             let has = |node| cx.view.is_me(node) || has(replicas, node);
@@ -735,6 +761,7 @@ impl BatchOp {
             "the coordinator wrote the whole batch, but too few other replicas acknowledged it: {}",
             problems.join(", ")
         );
+        self.announce(cx, Verdict::Unknown);
         self.answer_unknown(cx, &detail);
         None
     }
@@ -766,6 +793,26 @@ impl Writing {
 /// Request indexes 0 to 63 are for `Hold`, the next 64 for `Apply`, and the rest for replicas.
 const FIRST_REPLICA_REQUEST: usize = 2 * HOLD_REQUESTS;
 
+/// Sends the replica with this index the items that it owns.
+fn send_items(
+    cx: &mut Context<'_>,
+    (id, index): (OperationId, usize),
+    node: NodeId,
+    items: &[(PartitionId, ReplicaItem)],
+    left_ms: u32,
+    is_tentative: bool,
+) {
+    let owns = |id: PartitionId| cx.view.layout().is_some_and(|layout| layout.holds(node, id));
+    let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
+    let call = cx.operations.call(id, FIRST_REPLICA_REQUEST + index);
+    let partition = items.first().expect("a member owns a key of the batch").0;
+    cx.send(
+        Seq(0),
+        node,
+        Message::ReplicateBatch { call, partition, left_ms, items, is_tentative },
+    );
+}
+
 pub(crate) fn items(op: &Op) -> &[Item] {
     let Op::Batch { items, .. } = op else { unreachable!("the caller matched a batch") };
     items
@@ -782,7 +829,7 @@ fn item_bytes(item: &ReplicaItem) -> usize {
     item.key.bytes.len() + payloads.sum::<usize>()
 }
 
-pub(crate) fn check_duplicates(items: &[Item]) -> Result<(), Fault> {
+fn check_duplicates(items: &[Item]) -> Result<(), Fault> {
     let mut keys: Vec<&Key> = items.iter().map(|item| &item.key).collect();
     keys.sort_unstable();
     match keys.windows(2).find(|pair| pair[0] == pair[1]) {
@@ -797,6 +844,7 @@ fn nack(fault: &Fault) -> Nack {
     match fault {
         Fault::Overloaded { .. } | Fault::OutOfMemory => Nack::Overloaded,
         Fault::DiskFull => Nack::DiskFull,
+        Fault::KeyInUse => Nack::Outranked(Hlc::default()),
         Fault::Damaged { .. } => Nack::CorruptRecord,
         Fault::TimedOut => Nack::Expired,
         Fault::ShuttingDown => Nack::Stopping,
