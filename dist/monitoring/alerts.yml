@@ -222,7 +222,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clock of {{ $labels.instance }} is over a second off."
-          description: "Check its time synchronisation; TTLs depend on it."
+          description: "Check its time synchronisation; TTLs need most clocks to be right."
 
       - alert: PeerageCertificateExpiring
         expr: peerage_tls_certificate_expiry_timestamp_seconds - time() < 21 * 86400

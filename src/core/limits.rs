@@ -476,7 +476,6 @@ pub const HINT_BYTES_MIN: u64 = 256;
 /// Distance between two members' clocks beyond which they warn, in milliseconds.
 pub(crate) const CLOCK_WARNING_MS: u64 = 5_000;
 /// Distance from the clocks of a majority beyond which a node's clock is suspect, in milliseconds.
-/// Up to it, [`EXPIRED_KEPT_MS`] keeps a node from purging early.
 pub(crate) const CLOCK_SKEW_MS_MAX: u64 = EXPIRED_KEPT_MS;
 /// Most entries in a node's dot log, about 100 bytes each. Anti-entropy uses it to send a replica
 /// only the keys that it missed; older writes need a key-by-key comparison. There is at most one

@@ -97,7 +97,7 @@ pub const NAMES: &[&str] = &[
     "the sweeper removed deleted members from chunks",
     "the sweeper found that concurrent removals had emptied a collection",
     "a delete stayed in its site because the log did not answer",
-    "a purge waited for the clocks of other members",
+    "a strict read had the log delete an expired value",
     "a purge waited for the writes of other replicas",
     "a purge gave up waiting for a write that was reported",
     "a majority allowed a full replica to purge a key",

@@ -110,6 +110,10 @@ bugs! {
     SealedActorDropped = "sealed-actor-dropped",
     /// Reads return expired values. E1.
     ExpiredShown = "expired-shown",
+    /// A strict read only hides an expired value, which returns when the clocks go back. E3.
+    ExpiryNotDurable = "expiry-not-durable",
+    /// A shard sets and judges TTLs by its own wall clock. E1.
+    TtlByOwnClock = "ttl-by-own-clock",
     /// A replica that receives a value with a TTL does not check its clock for an earlier purge, so
     /// read repair resurrects the value. E2 and T1.
     ExpiryResurrected = "expiry-resurrected",

@@ -3,6 +3,9 @@
 //! Monotonic time never goes back and is used for every deadline and timer. Wall-clock time may
 //! jump, and is used only for display, expiry and the HLC. Both are inputs to the core: only the
 //! shell reads a clock.
+//!
+//! TTLs are set and judged by *cluster time*, the median of the members' wall clocks
+//! ([`MedianClock`]), so that they mean the same on every node.
 
 use serde::{Deserialize, Serialize};
 
@@ -61,36 +64,54 @@ pub struct ClockRange {
     pub(crate) median: MedianClock,
 }
 
-/// The latest time that a majority of the known wall clocks has reached, the local one included.
+/// Cluster time: the latest time that a majority of the known wall clocks has reached, the local
+/// one included.
 ///
 /// It holds the [origins](Now::origin_ms) of the two clocks between which the local one would be
-/// that median, so it stays right when the local clock jumps.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MedianClock {
-    low_ms: Option<i64>,
-    high_ms: Option<i64>,
+/// that median, so it stays right when the local clock jumps. Another clock is known only to within
+/// a round trip, so there is one pair for the lower bounds of the readings and one for the upper.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MedianClock(pub(crate) [[i64; 2]; 2]);
+
+/// What cluster time may be at an instant, in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterTime {
+    /// Shards set and judge expiry times by this bound, so they remove no value early.
+    pub earliest_ms: u64,
+    /// Connections count the rest of a TTL from this bound, so they report no more than was set.
+    pub latest_ms: u64,
+}
+
+impl Default for MedianClock {
+    fn default() -> Self {
+        Self::of(&[])
+    }
 }
 
 impl MedianClock {
-    /// `origins` are those of the other members, sorted.
-    pub(crate) fn of(origins: &[i64]) -> Self {
-        let middle = origins.len() / 2;
-        let low_ms = middle.checked_sub(1).map(|below| origins[below]);
-        Self { low_ms, high_ms: origins.get(middle).copied() }
+    /// `bounds` has the least and the greatest origin that each other member's clock can have.
+    pub(crate) fn of(bounds: &[[i64; 2]]) -> Self {
+        Self([0, 1].map(|side| {
+            let mut origins: Vec<i64> = bounds.iter().map(|bounds| bounds[side]).collect();
+            origins.sort_unstable();
+            let middle = origins.len() / 2;
+            let low_ms = middle.checked_sub(1).map_or(i64::MIN, |below| origins[below]);
+            [low_ms, origins.get(middle).copied().unwrap_or(i64::MAX)]
+        }))
     }
 
-    /// Its reading in milliseconds since the Unix epoch.
-    pub(crate) fn unix_ms(self, now: Now) -> u64 {
+    /// Its reading. If the local clock may be the median, that is the reading: synchronized clocks
+    /// are more exact than any comparison of them.
+    #[inline]
+    pub(crate) fn read(self, now: Now) -> ClusterTime {
         let read = |origin_ms| (now.mono.0 / 1_000).saturating_add_signed(origin_ms);
-        now.unix_ms.clamp(self.low_ms.map_or(0, read), self.high_ms.map_or(u64::MAX, read))
-    }
-
-    /// Whether it reads within `ms` of the other, whatever the local clock says.
-    pub(crate) fn is_near(self, other: Self, ms: u64) -> bool {
-        let is_near = |one: Option<i64>, other: Option<i64>| {
-            one.zip(other).map_or(one == other, |(one, other)| one.abs_diff(other) <= ms)
-        };
-        is_near(self.low_ms, other.low_ms) && is_near(self.high_ms, other.high_ms)
+        let clamp = |[low_ms, high_ms]: [i64; 2]| now.unix_ms.max(read(low_ms)).min(read(high_ms));
+        let (earliest_ms, latest_ms) = (clamp(self.0[0]), clamp(self.0[1]));
+        if (earliest_ms..=latest_ms).contains(&now.unix_ms) {
+            ClusterTime { earliest_ms: now.unix_ms, latest_ms: now.unix_ms }
+        } else {
+            ClusterTime { earliest_ms, latest_ms }
+        }
     }
 }
 

@@ -49,6 +49,10 @@ fn a_clock_that_is_two_hours_ahead_is_reported_expires_nothing_and_recovers() {
         json!({"cmd": "SET", "key": "log", "value": 1, "ttl": 3600, "if_absent": true}),
     );
     until_ok(wrong, json!({"cmd": "SET", "key": "no ttl", "value": 1}));
+    for key in ["old", "single", "batch", "log"] {
+        let ttl = until_ok(wrong, json!({"cmd": "TTL", "key": key}));
+        assert!((3_000_000..=3_600_000).contains(&ttl["ttl_ms"].as_u64().unwrap()), "{key}: {ttl}");
+    }
     // A node looks for expired values every five seconds.
     let_pass(Duration::from_secs(6));
 
@@ -87,6 +91,34 @@ fn a_later_set_wins_through_a_node_that_missed_a_write_from_a_faster_clock() {
     }
     for key in &keys {
         assert_eq!(fast.say(&format!("GET {key}")), RespValue::text("last"), "{key}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "the clock is shifted with LD_PRELOAD")]
+fn a_ttl_means_the_same_through_a_node_whose_clock_is_ahead_or_behind() {
+    let folder = folder();
+    let mut nodes = Node::cluster(3, &["--partitions", "16"]);
+    let (_process, set_shift) = restart_with_shifted_clock(&mut nodes[0], folder.path(), 0);
+    Node::wait_connected(&nodes);
+    wait_for("the clocks to be compared", || {
+        let status = nodes[0].status();
+        status["members"].as_array()?.iter().all(|it| it["clock_offset_ms"].is_i64()).then_some(())
+    });
+    let mut clients = [nodes[0].resp(), nodes[1].resp()];
+    for (shift, writer) in [(45, 0), (45, 1), (-45, 0), (-45, 1)] {
+        set_shift(shift);
+        for number in 0..20 {
+            let key = format!("k{number}");
+            let is_ok = |reply| reply == RespValue::Simple("OK".into());
+            let set = format!("SET {key} v PX 40000");
+            wait_for("a SET", || is_ok(clients[writer].say(&set)).then_some(()));
+            for client in &mut clients {
+                let left = client.say(&format!("PTTL {key}"));
+                assert!(matches!(left, RespValue::Int(1..=40_000)), "{shift}: {left:?}");
+                assert!(!is_ok(client.say(&format!("SET {key} w NX"))), "{shift}: {key}");
+            }
+        }
     }
 }
 

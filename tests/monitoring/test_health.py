@@ -86,14 +86,14 @@ class Health(Case):
         wait_healthy(first)
         wait_for("a read", lambda: succeeds(first, "GET", "k", database=1))
 
-    def test_a_node_that_hides_keys_by_its_clock_is_not_ready(self):
+    def test_a_clock_far_ahead_hides_no_key_and_only_a_majority_makes_its_node_unready(self):
         for count, sentence in ((3, "the clock is wrong on node n3"), (2, "s ahead of the median")):
             right, *_, wrong = self.start(count, fault=CLOCK)
             self.assertTrue(succeeds(right, "SET", "k", "v", "EX", 3600))
             set_fault(wrong, 7200)
-            self.expect(wrong, sentence, is_ready=False)
+            self.expect(wrong, sentence, is_ready=count == 2, is_failing=count == 3)
             with wrong.connect() as client:
-                self.assertIsNone(client.call("GET", "k"))
+                self.assertEqual(client.call("EXISTS", "k"), 1)
             self.expect(right, "the clock", is_ready=True, is_failing=False)
             set_fault(wrong, 0)
             wait_healthy(wrong)

@@ -6,9 +6,10 @@
 //!    Whoever holds a request keeps its [`Deadline`], and passes on only what is left. Nodes share
 //!    no monotonic clock, so a message carries the remaining milliseconds.
 //! 3. A stage may end earlier, to leave time for a fallback or for its refusal to return.
-//! 4. Three kinds of work get more time: [each round](Deadline::for_next_round) of a transaction
-//!    across partitions, a [large script, listing or read](Deadline::for_large_script), and
-//!    [each page](Deadline::for_next_page) of a split collection.
+//! 4. Four kinds of work get more time: [each round](Deadline::for_next_round) of a transaction
+//!    across partitions, a [large script, listing or read](Deadline::for_large_script),
+//!    [each page](Deadline::for_next_page) of a split collection, and a strict read that must
+//!    delete an expired value, which gets the default time of a write.
 //! 5. A flush has no deadline as a whole. Each of its scans and deletes has one.
 //!
 //! When to ask another replica within this time is decided in `shard/calls/patience.rs`.

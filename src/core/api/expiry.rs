@@ -1,12 +1,13 @@
 //! Expiry (TTL): the forms in which a client requests it, and their conversion to a timestamp.
 //!
 //! An expiry time is absolute and stored in the version, so all replicas agree on it. The leader of
-//! the write converts a relative TTL using its own clock. A value is expired from its expiry time
-//! on, inclusive.
+//! the write converts a relative TTL using cluster time (`time.rs`). A value is expired from its
+//! expiry time on, inclusive.
 //!
-//! The node that answers decides by its own clock whether a value has expired. A hidden value is
-//! still part of the context that a read returns, so a write with that context replaces it. A write
-//! that was retried through a second leader has two expiry times and may expire at either.
+//! The node that answers decides by cluster time whether a value has expired, and a strict read
+//! makes that durable (`shard/replication/read/expired.rs`). A value that is only hidden is still
+//! part of the context that a read returns, so a write with that context replaces it. A write that
+//! was retried through a second leader has two expiry times and may expire at either.
 
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +80,7 @@ impl Expiry {
     }
 
     /// Resolves to the stored expiry time, in milliseconds since the Unix epoch; 0 means never.
-    /// `unix_ms` is the leader's clock, and `shown` is the key's live winner at that time.
+    /// `unix_ms` is the leader's time, and `shown` is the key's live winner at that time.
     pub fn at_leader(self, unix_ms: u64, shown: Option<&Entry>) -> u64 {
         match self {
             Self::Never => 0,

@@ -6,19 +6,24 @@
 use super::convergent::entries::merged;
 use super::{Merge, Read};
 use crate::causality::{Entry, Object};
+use crate::planted::{Bug, planted};
 
 /// The visible siblings of an object, the winner first, or the one value that its parts make.
 pub(crate) fn shown(object: &Object) -> Vec<Entry> {
     merged(object).map_or_else(|| object.siblings(), |value| vec![value])
 }
 
-/// The siblings for a read at `unix_ms`. A lone value is left to [`Read::hide_expired`].
+/// The siblings for a read at `unix_ms`.
 #[inline]
 pub(crate) fn shown_at(mut object: Object, unix_ms: u64) -> Vec<Entry> {
     if object.entries.len() > 1 || object.has_parts() {
         object.hide_expired(unix_ms);
         return shown(&object);
     }
+    if planted(Bug::ExpiredShown) {
+        return object.entries;
+    }
+    object.entries.pop_if(|only| only.is_expired(unix_ms));
     object.entries
 }
 

@@ -65,6 +65,6 @@ pub use replication::anti_entropy::{Divergence, SyncConfig};
 pub use replication::hints::{HintBytes, HintsHeld, hinted};
 pub(crate) use replication::{SiteLag, SiteLags};
 pub(crate) use view::plan::{
-    Isolation, Order, is_isolated_write, is_spanning_script, may_share_log, plan_isolation,
-    plan_order, resolve_read,
+    Isolation, Order, is_isolated_write, is_spanning_script, makes_expiry_durable, may_share_log,
+    plan_isolation, plan_order, resolve_read,
 };

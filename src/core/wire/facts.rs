@@ -50,6 +50,12 @@ impl Facts<'_> {
         super::resp::keyspace_events(self).is_on()
     }
 
+    /// The current time, with cluster time in place of this node's wall clock.
+    #[inline]
+    pub(super) fn cluster_now(&self) -> Now {
+        Now { unix_ms: self.gauges.cluster_time(self.now).latest_ms, ..self.now }
+    }
+
     pub(super) fn is_standalone(&self) -> bool {
         self.view.layout.as_ref().is_some_and(|layout| layout.is_standalone())
     }

@@ -368,7 +368,7 @@ impl Connection {
         let (consistency, excerpt) = (call.consistency, std::mem::take(&mut call.excerpt));
         let (asked, evaluation, slot) = (call.take_asked(), call.take_evaluation(), call.slot);
         let (timeline, mut audit) = (call.timeline, call.audit.take());
-        let (is_degraded, is_hit) = (call.is_degraded, call.is_hit);
+        let (is_degraded, is_hit, level) = (call.is_degraded, call.is_hit, call.level);
         let (mut replies, mut answer) = call.into_parts();
         if is_degraded {
             answer.mark_degraded();
@@ -393,7 +393,8 @@ impl Connection {
         if let (Some(event), call::Replies::Walked(walked)) = (&mut audit, &replies) {
             event.keys = Some(walked.count);
         }
-        replies.hide_expired(facts.now.unix_ms);
+        let now = replies.shown_at(facts.cluster_now(), level, facts.view);
+        replies.hide_expired(now.unix_ms);
         let is_muted =
             self.codec.modes().is_some().then(|| self.before_answer(&answer, &replies, facts));
         if let Some(counters) = &self.counters {
@@ -401,7 +402,7 @@ impl Connection {
             counters.count_reads(in_run.unwrap_or_else(|| replies.hits_and_misses()));
         }
         if let Some(evaluation) = evaluation {
-            replies = replies.evaluate(evaluation, facts.now);
+            replies = replies.evaluate(evaluation, now);
         }
         if self.held_back.is_some() {
             self.show_answered(&replies);

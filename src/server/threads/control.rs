@@ -506,6 +506,7 @@ impl Control {
         let mut cluster = self.cluster.borrow_mut();
         // The check may allow purges, which must then go by the new range.
         if let Some(range) = cluster.take_clock_range() {
+            self.shared.stats.gauges.set_clock_range(range);
             for mailbox in &self.shared.shards {
                 mailbox.post(Mail::ClockRange(range), 0);
             }

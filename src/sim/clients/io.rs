@@ -26,7 +26,7 @@ pub(crate) struct Connection {
     pub(crate) peer: Option<(Place, u64)>,
     /// Connection number; data in flight on an earlier connection is dropped.
     pub(crate) serial: u64,
-    /// The node's wall clock when it sent the last reply, in milliseconds since the Unix epoch.
+    /// The node's cluster time when it sent the last reply, in milliseconds since the Unix epoch.
     pub(crate) reply_ms: u64,
     /// The RESP replies that have arrived, for a client that uses [`Io::send_resp`].
     pub(crate) inbox: Option<Inbox>,

@@ -442,8 +442,8 @@ impl Client {
             }
         }
         match pending.kind {
-            Kind::Read { key, siblings, .. } => {
-                self.on_read_answer(io, &key, siblings, Read { began_us, reach }, answer);
+            Kind::Read { key, siblings, level } => {
+                self.on_read_answer(io, &key, siblings, level, Read { began_us, reach }, answer);
             }
             Kind::Write { key, id, is_foreign, .. } => {
                 self.on_written(io, &[id], reach.cluster && answer.is_at_home(), fate);
@@ -517,16 +517,26 @@ impl Client {
         io: &mut Io<'_>,
         key: &Key,
         siblings: bool,
+        level: Consistency,
         reader: Read,
         answer: Answer,
     ) {
         let partition = io.truth.partition(key);
-        let reply_ms = io.connections[self.index].reply_ms;
+        let is_strict = level == Consistency::Strict
+            && io.env.options.nodes > 1
+            && !io.truth.ring.has_changed();
+        let mut reply_ms = io.connections[self.index].reply_ms;
+        if level == Consistency::Strict && io.hosts.len() > 1 {
+            reply_ms = io.truth.clocks.lowest_median_ms(reader.began_us..=io.env.now_us);
+        }
         io.note_time();
         if siblings && answer.ok {
             let values: Vec<Bytes> = answer.values.into_iter().map(Bytes::from).collect();
             check_doubles(io.truth, key, &values);
             io.truth.history.check_expiry(partition, key, &values, reply_ms, Some(reader));
+            if is_strict {
+                io.truth.history.check_stays_expired(partition, key, &values, true, reader);
+            }
             io.truth.history.check_read(partition, key, &values, Some(reader));
             if let Some(token) = answer.context {
                 let seen = io.truth.history.seen_by(partition, key, &values);
@@ -537,6 +547,9 @@ impl Client {
             let shown = std::slice::from_ref(&value);
             io.truth.history.shown(partition, key, shown, None);
             io.truth.history.check_expiry(partition, key, shown, reply_ms, Some(reader));
+            if is_strict {
+                io.truth.history.check_stays_expired(partition, key, shown, false, reader);
+            }
         }
     }
 

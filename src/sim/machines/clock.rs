@@ -1,6 +1,8 @@
 //! A host's simulated wall clock, which may be skewed, drift or freeze. The monotonic clock is
 //! separate and always correct.
 
+use peerage_core::time::ClusterTime;
+
 /// Unix time at which every simulation begins, in milliseconds: 2026-01-01T00:00:00Z.
 pub(crate) const UNIX_MS_START: u64 = 1_767_225_600_000;
 
@@ -16,6 +18,13 @@ pub(crate) struct WallClock {
 }
 
 impl WallClock {
+    /// A clock that shows the bound of `time` that is further from the true time.
+    pub(crate) fn furthest_off(time: ClusterTime, now_us: u64) -> Self {
+        let skew_ms = |ms: u64| ms.cast_signed() - Self::default().unix_ms(now_us).cast_signed();
+        let (early_ms, late_ms) = (skew_ms(time.earliest_ms), skew_ms(time.latest_ms));
+        Self { skew_ms: if -early_ms > late_ms { early_ms } else { late_ms }, ..Self::default() }
+    }
+
     /// Sets the drift from now on, in parts per million.
     pub(crate) fn drift(&mut self, now_us: u64, ppm: i64) {
         self.skew_ms += self.gained_ms(now_us);

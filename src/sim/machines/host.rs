@@ -14,7 +14,7 @@ use peerage_core::hash::{BucketId, PartitionId};
 use peerage_core::ordering::CollectMap;
 use peerage_core::shard::SyncConfig;
 use peerage_core::store::{DiskOp, IoId, WalConfig};
-use peerage_core::time::{Mono, Now};
+use peerage_core::time::{ClusterTime, Mono, Now};
 use sha2::{Digest as _, Sha256};
 
 use super::clock::WallClock;
@@ -260,6 +260,11 @@ impl Host {
     /// The host's clocks.
     pub(crate) fn now(&self, now_us: u64) -> Now {
         Now { mono: Mono(now_us), unix_ms: self.clock.unix_ms(now_us) }
+    }
+
+    /// Cluster time as its process sees it, if one is running.
+    pub(crate) fn cluster_time(&self, now_us: u64) -> Option<ClusterTime> {
+        Some(self.process.as_ref()?.gauges()?.cluster_time(self.now(now_us)))
     }
 
     /// The supervisor's back-off before it restarts a process that stopped itself.

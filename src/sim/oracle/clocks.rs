@@ -1,5 +1,6 @@
 //! When each wall clock was wrong and by how much, so that a clock fault excuses only what
-//! happened while it lasted.
+//! happened while it lasted. Values expire by cluster time, which follows a clock's correction only
+//! with the next reading, so its errors are recorded too.
 
 use std::ops::RangeInclusive;
 
@@ -21,9 +22,20 @@ const AHEAD_US_MAX: u64 = 60_000_000;
 /// Clocks count whole milliseconds.
 const STEP_US: u64 = 2_000;
 
+/// A reading of another clock is as uncertain as the slowest round trip that counts, and rounded.
+const READING_US: u64 = 2_000_000 + 2 * STEP_US;
+
 /// Each state that a clock has had, with the fault that began it.
+type States = Vec<(Cause, WallClock)>;
+
 #[derive(Debug, Default)]
-pub(crate) struct Clocks(Vec<(Cause, WallClock)>);
+pub(crate) struct Clocks {
+    walls: States,
+    /// Cluster time, as each node has seen it.
+    medians: States,
+    /// The last of those states, by place.
+    current: Vec<WallClock>,
+}
 
 impl Clocks {
     /// Clocks that have never been wrong.
@@ -37,23 +49,57 @@ impl Clocks {
     }
 
     fn set(&mut self, fault: &'static str, place: Place, clock: WallClock, now_us: u64) {
-        if let Some((cause, last)) = self.0.iter_mut().rfind(|state| state.0.place == Some(place)) {
-            if *last == clock {
-                return;
-            }
-            cause.until_us = now_us;
+        change(&mut self.walls, fault, place, clock, now_us);
+    }
+
+    /// Records a node's cluster time. Fails if no wall clock has ever been that wrong.
+    pub(crate) fn set_median(
+        &mut self,
+        place: Place,
+        clock: WallClock,
+        now_us: u64,
+    ) -> Result<(), String> {
+        self.current.resize(self.current.len().max(place + 1), WallClock::default());
+        if std::mem::replace(&mut self.current[place], clock) == clock {
+            return Ok(());
         }
-        self.0.push((Cause::new(fault, now_us..=u64::MAX).at(place), clock));
+        change(&mut self.medians, "wrong clocks", place, clock, now_us);
+        let error_us = clock.largest_error_us(now_us, now_us);
+        let walls_us = self.wall_error_us(0..=now_us);
+        if error_us > walls_us + if walls_us > 0 { READING_US } else { 0 } {
+            let node = place + 1;
+            return Err(format!(
+                "it is {error_us} us off on n{node}, and they at most {walls_us} us"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Like `wrong_during`, for timestamps, which cluster time does not affect.
+    pub(crate) fn wall_wrong_during(&self, period_us: RangeInclusive<u64>) -> Option<Cause> {
+        worst(errors(&self.walls, period_us)).map(|(cause, _)| cause)
+    }
+
+    /// The largest error of any wall clock in a period.
+    pub(crate) fn wall_error_us(&self, period_us: RangeInclusive<u64>) -> u64 {
+        worst(errors(&self.walls, period_us)).map_or(0, |(_, error_us)| error_us)
+    }
+
+    /// The lowest cluster time that any node can have had in a period, in milliseconds.
+    pub(crate) fn lowest_median_ms(&self, period_us: RangeInclusive<u64>) -> u64 {
+        let true_ms = WallClock::default().unix_ms(*period_us.start());
+        let error_us = worst(errors(&self.medians, period_us)).map_or(0, |(_, error_us)| error_us);
+        true_ms.saturating_sub(error_us / 1_000)
     }
 
     /// The fault behind the largest error in a period, if any clock was wrong.
     pub(crate) fn wrong_during(&self, period_us: RangeInclusive<u64>) -> Option<Cause> {
-        self.worst(period_us).map(|(cause, _)| cause)
+        worst(self.errors(period_us)).map(|(cause, _)| cause)
     }
 
     /// The largest error of any clock in a period.
     pub(crate) fn error_us(&self, period_us: RangeInclusive<u64>) -> u64 {
-        self.worst(period_us).map_or(0, |(_, error_us)| error_us)
+        worst(self.errors(period_us)).map_or(0, |(_, error_us)| error_us)
     }
 
     /// From when some node may take a value for expired, and until when some node may show it, if
@@ -96,26 +142,40 @@ impl Clocks {
         clocks
     }
 
-    fn worst(&self, period_us: RangeInclusive<u64>) -> Option<(Cause, u64)> {
-        self.errors(period_us).max_by_key(|&(_, error_us)| error_us)
-    }
-
-    /// The faults that count in a period, each with its largest error there.
     fn errors(&self, period_us: RangeInclusive<u64>) -> impl Iterator<Item = (Cause, u64)> {
-        let (from_us, to_us) = period_us.into_inner();
-        let begun = self.0.iter().filter(move |(cause, _)| cause.from_us <= to_us);
-        let errors = begun.map(move |&(cause, clock)| {
-            let until_us = cause.until_us.min(to_us);
-            let error_us = if from_us <= until_us {
-                clock.largest_error_us(from_us.max(cause.from_us), until_us)
-            } else {
-                let ahead_us = clock.ahead_us(until_us);
-                if from_us - until_us < ahead_us.min(AHEAD_US_MAX) { ahead_us } else { 0 }
-            };
-            (cause.until(until_us), error_us)
-        });
-        errors.filter(|&(_, error_us)| error_us > 0)
+        errors(&self.medians, period_us.clone()).chain(errors(&self.walls, period_us))
     }
+}
+
+fn change(states: &mut States, fault: &'static str, place: Place, clock: WallClock, now_us: u64) {
+    if let Some((cause, last)) = states.iter_mut().rfind(|state| state.0.place == Some(place)) {
+        if *last == clock {
+            return;
+        }
+        cause.until_us = now_us;
+    }
+    states.push((Cause::new(fault, now_us..=u64::MAX).at(place), clock));
+}
+
+fn worst(errors: impl Iterator<Item = (Cause, u64)>) -> Option<(Cause, u64)> {
+    errors.max_by_key(|&(_, error_us)| error_us)
+}
+
+/// The faults that count in a period, each with its largest error there.
+fn errors(states: &States, period_us: RangeInclusive<u64>) -> impl Iterator<Item = (Cause, u64)> {
+    let (from_us, to_us) = period_us.into_inner();
+    let begun = states.iter().filter(move |(cause, _)| cause.from_us <= to_us);
+    let errors = begun.map(move |&(cause, clock)| {
+        let until_us = cause.until_us.min(to_us);
+        let error_us = if from_us <= until_us {
+            clock.largest_error_us(from_us.max(cause.from_us), until_us)
+        } else {
+            let ahead_us = clock.ahead_us(until_us);
+            if from_us - until_us < ahead_us.min(AHEAD_US_MAX) { ahead_us } else { 0 }
+        };
+        (cause.until(until_us), error_us)
+    });
+    errors.filter(|&(_, error_us)| error_us > 0)
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ use super::late_replies::CheckerRetries;
 use super::ledger::{Event, Ledger};
 use super::ordered::Ordered;
 use super::{Claim, History, WriteId};
-use crate::machines::clock::UNIX_MS_START;
-use crate::machines::{Env, Hosts};
+use crate::machines::clock::{UNIX_MS_START, WallClock};
+use crate::machines::{Env, Host, Hosts};
 use crate::scenario::Place;
 use crate::scenario::sites::Sites;
 
@@ -92,8 +92,8 @@ impl GroundTruth {
         id
     }
 
-    /// Passes the most advanced wall clock to the history. Clocks only advance, except through
-    /// faults, which call this before they change a clock.
+    /// Passes the most advanced wall clock or cluster time to the history. Clocks only advance,
+    /// except through faults, which call this before they change a clock.
     pub(crate) fn note_time(&mut self, hosts: &Hosts, now_us: u64) {
         let clocks = hosts.iter().map(|host| host.clock.unix_ms(now_us));
         self.history.note_slowest_clock(clocks.clone().min().unwrap_or_default(), now_us);
@@ -103,7 +103,22 @@ impl GroundTruth {
             let median_ms = clocks.clone().filter(is_of_half).max().unwrap_or_default();
             self.history.note_median_clock(median_ms, now_us);
         }
-        self.history.note_time(highest_ms);
+        let medians = hosts.iter().filter_map(|host| host.cluster_time(now_us));
+        self.history.note_time(medians.map(|time| time.latest_ms).fold(highest_ms, u64::max));
+    }
+
+    /// Notes the cluster time by which a node is about to act, or that it has stopped. That time
+    /// can outlast a wrong clock, because it follows the last readings of the others.
+    pub(crate) fn note_cluster_time(&mut self, host: &Host, place: Place, now_us: u64) {
+        let (own_ms, time) = (host.clock.unix_ms(now_us), host.cluster_time(now_us));
+        let mut clock = if time.is_some() { host.clock } else { WallClock::default() };
+        if let Some(time) = time.filter(|it| [it.earliest_ms, it.latest_ms] != [own_ms; 2]) {
+            self.history.note_reached(time.latest_ms);
+            clock = WallClock::furthest_off(time, now_us);
+        }
+        if let Err(text) = self.clocks.set_median(place, clock, now_us) {
+            self.violate("E4 cluster time follows the clocks", text);
+        }
     }
 
     /// Whether a node's disk, or one that it had before, has held an event.

@@ -22,7 +22,7 @@ pub(crate) fn close(world: &mut World) -> Account {
     // These run at every event of their kind, so the events show that they ran.
     for (ids, has_run) in [
         ("D3 D4 O1 P1 P2 W1 W2 W3 W4 W5", env.bootstrapped_us > 0),
-        ("A1 D2 D5 E1 E2 O2 Q1 T2", tally.ok > 0),
+        ("A1 D2 D5 E1 E2 E3 E4 O2 Q1 T2", tally.ok > 0),
         ("S1", tally.session_reads > 0),
         ("Q2", truth.history.quorum_writes().next().is_some()),
         ("I1", books.account.faults.get("clone").is_some_and(|it| it.injected > 0)),
@@ -35,7 +35,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("B1 C1 C4 D3 D4 O1 P1 P2 R2 V1 W1 W2 W3 W4 W5", true),
         ("A1 D1 D2 D5 H1 Q1 T1 T2", has_requests && is_causal),
         ("O2", has_requests && options.attempts > 1),
-        ("E1 E2", truth.history.has_ttls()),
+        ("E1 E2 E3 E4", truth.history.has_ttls()),
         ("S1", options.sessions && is_causal),
         ("Q2", truth.ring.has_changed() && is_causal && !options.is_rehearsal),
         ("R1", truth.ring.has_changed()),

@@ -189,7 +189,7 @@ impl Probe {
         let Some(layout) = io.hosts[self.via].layout() else { return };
         let since_us = io.env.now_us.saturating_sub(NOTICE_US);
         let is_calm = io.truth.health.is_calm_since(since_us)
-            && io.truth.clocks.error_us(since_us..=io.env.now_us) <= CLOCK_ERROR_US_MAX
+            && io.truth.clocks.wall_error_us(since_us..=io.env.now_us) <= CLOCK_ERROR_US_MAX
             && io.hosts.lost_members(layout).next().is_none()
             && !is_converting(layout)
             && layout.extension.partitioning().closed.is_empty();

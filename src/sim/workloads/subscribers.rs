@@ -96,7 +96,11 @@ impl PubSub {
 
     fn check_events(&mut self, io: &mut Io<'_>) {
         let (now_us, true_ms) = (io.env.now_us, UNIX_MS_START + io.env.now_us / 1_000);
-        let error_ms = |place: usize| io.hosts[place].clock.unix_ms(now_us).abs_diff(true_ms);
+        let error_ms = |place: usize| {
+            let (host, time) = (&io.hosts[place], io.hosts[place].cluster_time(now_us));
+            let median_ms = time.map_or(true_ms, |time| time.earliest_ms);
+            host.clock.unix_ms(now_us).abs_diff(true_ms).max(median_ms.abs_diff(true_ms))
+        };
         if (0..io.hosts.len()).any(|place| error_ms(place) > CLOCK_ERROR_MS_MAX) {
             self.disturbed_us = now_us;
         }

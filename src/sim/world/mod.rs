@@ -293,6 +293,7 @@ impl World {
         act: impl FnOnce(&mut Process, Now, &mut Vec<Effect>),
     ) {
         let now = self.hosts[place].now(self.env.now_us);
+        self.truth.note_cluster_time(&self.hosts[place], place, self.env.now_us);
         let Some(process) = &mut self.hosts[place].process else { return };
         self.env.tally.events += 1;
         let mut effects = std::mem::take(&mut self.effects);
@@ -418,7 +419,8 @@ impl World {
     pub(crate) fn answer(&mut self, place: Place, client: usize, bytes: Bytes) {
         let (pid, delay) = (self.hosts[place].pid, self.env.wire_us(client));
         let serial = self.connections[client].serial;
-        self.connections[client].reply_ms = self.hosts[place].clock.unix_ms(self.env.now_us);
+        let time = self.hosts[place].cluster_time(self.env.now_us);
+        self.connections[client].reply_ms = time.map_or(0, |time| time.earliest_ms);
         self.env.keep(Lane::Node(place), "reply", || payload::answered(&bytes, client));
         self.env.schedule(delay, SimEvent::ToClient { client, serial, place, pid, bytes });
     }
@@ -497,6 +499,7 @@ impl World {
         if host.process.take().is_none() {
             return;
         }
+        self.truth.note_cluster_time(host, place, self.env.now_us);
         let pid = host.pid;
         let cause = self.env.trace.cause();
         host.turns = Shards::default();

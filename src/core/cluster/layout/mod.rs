@@ -235,6 +235,11 @@ impl Layout {
     pub fn is_standalone(&self) -> bool {
         self.extension.redis.is_standalone == Some(true)
     }
+
+    /// Whether the cluster has more than one member.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.roles.len() > 1
+    }
 }
 
 impl fmt::Display for ClusterId {

@@ -5,6 +5,10 @@
 //! minus local monotonic time. An origin does not depend on the local wall clock, so a jump of that
 //! clock is judged at once, against what the others reported before.
 //!
+//! Cluster time is the median of the clocks ([`MedianClock`]). A member that is down or cut off
+//! still counts with its last reading, so that its absence does not hand the median to a wrong
+//! clock.
+//!
 //! A node is *suspect* if a majority of the members agree with one another and all differ from it
 //! by more than [`CLOCK_SKEW_MS_MAX`]. The shards are given the range of origins that are not
 //! suspect, and check their own reading of the clock against it at every step.
@@ -29,6 +33,8 @@ const REQUESTS_MAX: u64 = 25;
 const READING_MS_MAX: u64 = 30_000;
 /// The shards are told of a change of the range once it exceeds this many milliseconds.
 const CHANGE_MS_MIN: u64 = 1_000;
+/// How far a clock is expected to drift between two readings, in milliseconds.
+const DRIFT_MS: i64 = 1;
 
 /// What a node knows about the clocks of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,6 +80,8 @@ struct Peer {
     asked: Option<Mono>,
     /// The origin of the peer's clock in milliseconds, and the time of that reading.
     reading: Option<(i64, Mono)>,
+    /// The least and the greatest origin that its answers allow, in milliseconds.
+    bounds: Option<[i64; 2]>,
     round_trip: Samples,
     /// Whether the log has a warning about it that still holds.
     is_off: bool,
@@ -115,7 +123,12 @@ impl Clocks {
         }
         let origin = Now { mono: Mono(asked.0.midpoint(now.0)), unix_ms }.origin_ms();
         let before = peer.reading.replace((origin, now));
-        if before.is_none_or(|(known, _)| known.abs_diff(origin) > CHANGE_MS_MIN) {
+        // The clock was read between the question and the answer, and both times are rounded.
+        let origin_at = |mono| Now { mono, unix_ms }.origin_ms();
+        let bounds = [origin_at(now).saturating_sub(1), origin_at(asked).saturating_add(1)];
+        let narrowed = peer.bounds.and_then(|known| narrow(bounds, known));
+        peer.bounds = Some(narrowed.unwrap_or(bounds));
+        if narrowed.is_none() || before.is_none_or(|(it, _)| it.abs_diff(origin) > CHANGE_MS_MIN) {
             self.hurry(now);
         }
     }
@@ -180,7 +193,8 @@ impl Clocks {
     /// member with a slower clock is reachable again, because leaders must backdate from its clock,
     /// and if the median has moved.
     fn update_range(&mut self, origins: &[i64]) {
-        let (slowest_ms, median) = (origins.first().copied(), MedianClock::of(origins));
+        let bounds: Vec<_> = self.peers.values().filter_map(|peer| peer.bounds).collect();
+        let (slowest_ms, median) = (origins.first().copied(), MedianClock::of(&bounds));
         let is_slower = |ms: i64| {
             self.slowest_ms.is_none_or(|told| ms.saturating_add_unsigned(CHANGE_MS_MIN) < told)
         };
@@ -188,7 +202,7 @@ impl Clocks {
         let fastest_us = self.fastest_us.take().or(unanswered);
         if fastest_us.is_some() {
             self.slowest_ms = slowest_ms;
-        } else if median.is_near(self.median, CHANGE_MS_MIN) {
+        } else if median == self.median {
             return;
         }
         self.median = median;
@@ -291,6 +305,14 @@ impl Clocks {
     }
 }
 
+/// What new bounds of an origin and the `known` ones both allow, so that a slow answer loses no
+/// precision. `None` if the clock has jumped.
+fn narrow([low, high]: [i64; 2], known: [i64; 2]) -> Option<[i64; 2]> {
+    let low = low.max(known[0].saturating_sub(DRIFT_MS));
+    let high = high.min(known[1].saturating_add(DRIFT_MS));
+    (low <= high).then_some([low, high])
+}
+
 /// The number of clocks that agree with the local one, including itself.
 fn agreeing(origins: &[i64], own: i64) -> usize {
     1 + origins.iter().filter(|origin| origin.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count()
@@ -384,15 +406,60 @@ mod tests {
             let is_reached = |at: &i64| 2 * all.iter().filter(|&it| it >= at).count() > all.len();
             let expected = all.iter().copied().filter(is_reached).max().unwrap().unsigned_abs() + 7;
             let now = Now { mono: Mono(7_000), unix_ms: own.unsigned_abs() + 7 };
-            assert_eq!(MedianClock::of(&others).unix_ms(now), expected, "{own} and {others:?}");
+            let bounds: Vec<_> = others.iter().map(|&origin| [origin; 2]).collect();
+            let time = MedianClock::of(&bounds).read(now);
+            assert_eq!([time.earliest_ms, time.latest_ms], [expected; 2], "{own} and {others:?}");
+        }
+    }
+
+    /// Has a peer whose clock is `ahead_ms` ahead answer a question, with these two delays.
+    fn answer(clocks: &mut Clocks, node: u8, at_ms: u64, ahead_ms: u64, delays_ms: [u64; 2]) {
+        let (node, asked) = (NodeId([node; 16]), Mono(0).plus_ms(at_ms));
+        clocks.peers.entry(node).or_default().asked = Some(asked);
+        let now = asked.plus_ms(delays_ms[0] + delays_ms[1]);
+        clocks.on_answer(node, asked, at_ms + delays_ms[0] + ahead_ms, now);
+    }
+
+    /// How far ahead the bounds of cluster time are on a node whose clock is `ahead_ms` ahead. No
+    /// peer is reachable any more.
+    fn cluster_time(clocks: &mut Clocks, ahead_ms: u64) -> [u64; 2] {
+        clocks.update_range(&[]);
+        let time = clocks.median.read(Now { mono: Mono(60_000_000), unix_ms: 60_000 + ahead_ms });
+        [time.earliest_ms - 60_000, time.latest_ms - 60_000]
+    }
+
+    #[test]
+    fn uneven_delays_do_not_move_a_clock_that_agrees_with_the_others() {
+        let mut clocks = Clocks::new(Mono(0));
+        for node in [1, 2] {
+            answer(&mut clocks, node, 1_000, 5_000, [900, 0]);
+        }
+        assert_eq!(cluster_time(&mut clocks, 5_000), [5_000; 2]);
+    }
+
+    #[test]
+    fn a_wrong_clock_follows_the_quickest_answers_until_the_others_jump() {
+        let mut clocks = Clocks::new(Mono(0));
+        for (at_ms, ahead_ms, delays_ms, expected) in [
+            (1_000, 5_000, [0, 0], [4_999, 5_001]),
+            (3_000, 5_000, [700, 300], [4_998, 5_002]),
+            (5_000, 5_100, [1, 1], [5_098, 5_102]),
+        ] {
+            for node in [1, 2] {
+                answer(&mut clocks, node, at_ms, ahead_ms, delays_ms);
+            }
+            assert_eq!(cluster_time(&mut clocks, 8_000), expected);
+            assert_eq!(cluster_time(&mut clocks, 2_000), expected);
         }
     }
 
     #[test]
-    fn the_shards_stop_following_the_clock_of_a_member_that_has_gone() {
+    fn the_shards_stop_following_the_clock_of_a_member_that_has_left() {
         let mut clocks = Clocks::new(Mono(0));
-        clocks.update_range(&[-900_000]);
-        assert_eq!(clocks.take_range().unwrap().median, MedianClock::of(&[-900_000]));
+        answer(&mut clocks, 1, 1_000, 100, [0, 0]);
+        assert_eq!(cluster_time(&mut clocks, 9_000), [99, 101]);
+        assert!(clocks.take_range().is_some());
+        clocks.peers.clear();
         clocks.update_range(&[]);
         assert_eq!(clocks.take_range().unwrap().median, MedianClock::default());
     }

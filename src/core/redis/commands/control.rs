@@ -150,7 +150,7 @@ pub(super) const SERVER: &[Command] = &[
     read("time", 1, keyless::time)
         .keys(0, 0, 0)
         .group(Group::Node)
-        .says("", "returns this node's Unix time as seconds and microseconds"),
+        .says("", "returns the cluster's Unix time as seconds and microseconds"),
 ];
 
 pub(super) const KEYSPACE: &[Command] = &[

@@ -53,7 +53,10 @@ macro_rules! shared_state {
         /// The shared state during one step, with the time, the storage and the output of that
         /// step. Each part is borrowed by itself, so a function can use several at once.
         pub(crate) struct Context<'a> {
+            /// Monotonic time and cluster time, by which values expire.
             pub(crate) now: Now,
+            /// The same with this node's own wall clock, for timestamps and request ids.
+            pub(crate) own_now: Now,
             pub(crate) table: &'a mut dyn Table,
             pub(crate) out: &'a mut Output,
             pub(crate) id: ShardId,
@@ -70,8 +73,9 @@ macro_rules! shared_state {
                 table: &'a mut dyn Table,
                 out: &'a mut Output,
             ) -> Context<'a> {
+                let (now, own_now) = (self.clocks.cluster_time(now), now);
                 let Self { id, memory, view, $($name,)* } = self;
-                Context { now, table, out, id: *id, memory: *memory, view, $($name,)* }
+                Context { now, own_now, table, out, id: *id, memory: *memory, view, $($name,)* }
             }
         }
     };
@@ -288,7 +292,7 @@ impl Context<'_> {
     pub(crate) fn new_request_id(&mut self) -> RequestId {
         // The leader may use the id's time as the write's timestamp, so it must be later than every
         // timestamp that this node has seen.
-        RequestId::of_node(self.clocks.hybrid.tick(self.now).unix_ms(), self.random.random())
+        RequestId::of_node(self.clocks.hybrid.tick(self.own_now).unix_ms(), self.random.random())
     }
 }
 

@@ -50,7 +50,7 @@ impl Context<'_> {
             Condition::DiskFull => self.table.is_full(),
             Condition::MemoryFull => self.table.is_out_of_memory(),
             Condition::Stalled => self.stalled_since().is_some(),
-            Condition::SuspectClock => self.clocks.check.is_suspect(self.now),
+            Condition::SuspectClock => self.clocks.check.is_suspect(self.own_now),
             Condition::Stopping => self.health.is_stopping,
             Condition::NoActor | Condition::Rebuilding | Condition::Outdated => {
                 unreachable!("a partition knows the conditions of its data")

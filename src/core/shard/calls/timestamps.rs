@@ -11,26 +11,26 @@ use crate::time::Hlc;
 impl Context<'_> {
     /// The timestamp for a write that this shard leads.
     pub(crate) fn timestamp(&mut self) -> Hlc {
-        let hlc = self.clocks.hybrid.tick(self.now);
+        let hlc = self.clocks.hybrid.tick(self.own_now);
         if planted(Bug::SetTrustsOwnClock) {
             return hlc;
         }
         let above_all = Hlc(self.partitions.newest_timestamp.0.saturating_add(1));
-        let hlc = hlc.max(self.clocks.write.read(self.now));
+        let hlc = hlc.max(self.clocks.write.read(self.own_now));
         if self.holds_future_timestamp() { hlc } else { hlc.max(above_all) }
     }
 
     /// Takes the timestamp of a replicated write. Returns whether it is near the wall clock.
     pub(crate) fn observe_timestamp(&mut self, hlc: Hlc) -> bool {
-        self.clocks.write.observe(hlc, self.now);
-        self.clocks.hybrid.observe(hlc, self.now)
+        self.clocks.write.observe(hlc, self.own_now);
+        self.clocks.hybrid.observe(hlc, self.own_now)
     }
 
     /// Whether this shard has stored a timestamp that is too far ahead to be followed. Otherwise
     /// [`Context::timestamp`] outranks every value that the shard holds.
     #[inline]
     pub(crate) fn holds_future_timestamp(&self) -> bool {
-        let latest_ms = self.now.unix_ms.saturating_add(CLOCK_SKEW_MS_MAX);
+        let latest_ms = self.own_now.unix_ms.saturating_add(CLOCK_SKEW_MS_MAX);
         self.partitions.newest_timestamp.unix_ms() > latest_ms
     }
 

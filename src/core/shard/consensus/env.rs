@@ -259,7 +259,7 @@ impl Env<'_, '_> {
         let absorb = if is_in_order && !is_part { serve::absorb_in_order } else { serve::absorb };
         for (item, stored) in found {
             if let Some(entry) = item.object.winner() {
-                self.cx.clocks.hybrid.observe(entry.hlc, self.cx.now);
+                self.cx.clocks.hybrid.observe(entry.hlc, self.cx.own_now);
             }
             records.extend(absorb(self.cx, self.partition, stored, item.clone()).map(Box::new));
         }
@@ -318,7 +318,7 @@ impl Env<'_, '_> {
             return None;
         };
         if let Some(entry) = item.object.entries.first() {
-            self.cx.clocks.hybrid.observe(entry.hlc, self.cx.now);
+            self.cx.clocks.hybrid.observe(entry.hlc, self.cx.own_now);
         }
         Some(record)
     }

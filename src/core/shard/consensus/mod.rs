@@ -66,7 +66,8 @@
 //!
 //! `tests/exhaustive/` checks these rules.
 //!
-//! Expiry is not decided by consensus: the leader judges it by its own clock.
+//! The leader judges expiry by cluster time. An entry deletes the expired values that its commands
+//! have seen, so no later leader shows them.
 
 mod absent;
 mod basis;

@@ -144,7 +144,7 @@ impl ResultCache {
         if self.actor != head.last.actor || self.next_number() < window.oldest {
             *self = Self { actor: head.last.actor, first: window.oldest, ..Self::default() };
         }
-        self.lateness = env.cx.clocks.lateness(env.cx.now);
+        self.lateness = env.cx.clocks.lateness(env.cx.own_now);
         self.recent_gap.take_if(|since| env.now().ms_since(*since) > RETRY_MS_MAX);
         while self.first < window.oldest {
             let cached = self.records.pop_front().expect("the cache reaches the oldest record");
@@ -168,7 +168,7 @@ impl ResultCache {
                 }
             };
             if found.is_none() {
-                self.gap_ms = window.newest_ms.max(env.cx.now.unix_ms);
+                self.gap_ms = window.newest_ms.max(env.cx.own_now.unix_ms);
                 self.recent_gap = Some(env.now());
             }
             self.push(found.unwrap_or_default(), env.now());
@@ -176,8 +176,8 @@ impl ResultCache {
         self.correction.take_if(|(wrong, _)| {
             (wrong.forgotten_ms, wrong.oldest) != (window.forgotten_ms, window.oldest)
         });
-        if env.cx.clocks.check.confirms(env.cx.now) {
-            self.correct(&window, env.cx.now);
+        if env.cx.clocks.check.confirms(env.cx.own_now) {
+            self.correct(&window, env.cx.own_now);
         }
         true
     }
@@ -216,12 +216,12 @@ impl ResultCache {
         for cached in self.records.iter().take(EVICTIONS_MAX) {
             let may_be_retried = env.now().ms_since(cached.since) <= RETRY_MS_MAX;
             // The next leader must find a corrupt record too.
-            if bytes <= bytes_max && !cached.has_expired(env.cx.now, bytes > share)
+            if bytes <= bytes_max && !cached.has_expired(env.cx.own_now, bytes > share)
                 || may_be_retried && cached.result_keys.is_empty()
             {
                 break;
             }
-            let latest_ms = env.cx.now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
+            let latest_ms = env.cx.own_now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
             let times = cached.result_keys.iter().filter_map(|&(id, _)| {
                 id.created_ms().filter(|&ms| ms <= latest_ms || may_be_retried && !id.is_given())
             });
@@ -234,7 +234,7 @@ impl ResultCache {
         }
         if !fresh.is_empty() {
             let ids = fresh.keys().map(|(id, _)| *id);
-            let ids = ids.filter(|&id| !is_ahead(id, env.cx.now.unix_ms, ID_LEAD_MS_MAX));
+            let ids = ids.filter(|&id| !is_ahead(id, env.cx.own_now.unix_ms, ID_LEAD_MS_MAX));
             let times = ids.filter_map(RequestId::created_ms);
             window.newest_ms = times.fold(window.newest_ms, u64::max);
             write_record(workspace, &self.key(env, window.next), Some(encode(fresh)));

@@ -10,6 +10,7 @@ use crate::api::collection::Kind;
 use crate::api::deadline::Deadline;
 use crate::api::{Expiry, Policy, Reply, RequestId, databases};
 use crate::causality::{Entry, Object};
+use crate::cluster::Layout;
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
@@ -102,7 +103,16 @@ impl Shard {
         {
             return Err(Declined);
         }
-        Ok(entry.filter(|entry| !entry.is_expired(now.unix_ms)))
+        let is_expired = |it: &Entry| it.is_expired(self.shared.clocks.cluster_time(now).unix_ms);
+        if !entry.as_ref().is_some_and(is_expired) {
+            return Ok(entry);
+        }
+        // In a cluster, the level of the read decides what an expiry needs.
+        if self.shared.view.layout().is_some_and(Layout::has_peers) {
+            Err(Declined)
+        } else {
+            Ok(None)
+        }
     }
 
     pub(crate) fn newest_direct_put(&self, key: &Key) -> Option<Seq> {
@@ -130,7 +140,7 @@ impl Shard {
         let write = Write::new(key.clone(), Some(value), Expiry::Never, cx.timestamp());
         let owned = cx.partitions.owned_mut(partition).filter(|owned| owned.may(Duty::LeadWrite));
         let WriteEffect::Change(record) =
-            owned.ok_or(Declined)?.mint(stored, write, now.unix_ms).effect
+            owned.ok_or(Declined)?.mint(stored, write, cx.now.unix_ms).effect
         else {
             unreachable!("a write without an id is no retry");
         };

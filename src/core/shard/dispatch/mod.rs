@@ -360,6 +360,12 @@ impl Shard {
         self.shared.clocks.median = range.median;
     }
 
+    /// Makes cluster time run from this origin, whatever the wall clock says.
+    #[cfg(test)]
+    pub(crate) fn set_cluster_origin(&mut self, origin_ms: i64) {
+        self.shared.clocks.median = crate::time::MedianClock::of(&[[origin_ms; 2]; 2]);
+    }
+
     /// Compares all contents with the other replicas soon, because a log may have forked.
     pub(crate) fn recheck_contents(&mut self, now: Mono) {
         self.features.content_check.hurry(now);

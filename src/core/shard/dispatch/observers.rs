@@ -31,7 +31,7 @@ impl Observers {
         work: impl FnOnce(&mut Context<'_>, &mut Self) -> R,
     ) -> R {
         self.catch_up(cx);
-        self.journal.dated_ms = cx.clocks.any_purge_ms(cx.now);
+        self.journal.dated_ms = cx.clocks.any_purge_ms(cx.own_now);
         let result = work(cx, self);
         cx.partitions.stream.wants_records = self.wants_records();
         result
@@ -47,7 +47,7 @@ impl Observers {
         self.journal.now = cx.now;
         if !cx.partitions.stream.pending.is_empty() {
             if self.journal.is_active() {
-                self.journal.dated_ms = cx.clocks.any_purge_ms(cx.now);
+                self.journal.dated_ms = cx.clocks.any_purge_ms(cx.own_now);
             }
             for changed in mem::take(&mut cx.partitions.stream.pending) {
                 self.on_change(cx, changed);

@@ -1,16 +1,16 @@
 //! How a shard copes with wall clocks that are wrong, its own or another node's.
 //!
-//! Writes are timestamped by the fastest clock (`replica/write_clock.rs`). Expiry follows the local
-//! one. So a node whose clock a majority contradicts is *suspect*: it purges nothing, leads no
-//! write that sets or judges an expiry, and leads no partition's log. Other replicas take over.
+//! Writes are timestamped by the fastest clock (`replica/write_clock.rs`). Expiry follows cluster
+//! time, the median of the clocks, which a step finds in `Context::now`.
 //!
-//! A purge cannot be undone, so it also waits for the median of the clocks. That protects values
-//! where no majority agrees, as with two members.
+//! A node whose clock a majority contradicts is *suspect*. As a precaution it purges nothing, leads
+//! no write that sets or judges an expiry, and leads no partition's log. Other replicas take over.
 
 use super::write_clock::WriteClock;
 use crate::api::RequestId;
 use crate::bounds::Bound;
 use crate::limits::CLOCK_WARNING_MS;
+use crate::planted::{Bug, planted};
 use crate::time::{ClockCheck, HlcClock, MedianClock, Now};
 
 /// The clocks of one shard.
@@ -68,13 +68,17 @@ impl Clocks {
         first_us
     }
 
-    /// The time by which this shard purges, in milliseconds since the Unix epoch.
-    pub(crate) fn purge_ms(&self, now: Now) -> u64 {
-        now.unix_ms.min(self.median.unix_ms(now).saturating_add(CLOCK_WARNING_MS))
+    /// A reading of this node's clocks, with cluster time in place of its wall clock.
+    #[inline]
+    pub(crate) fn cluster_time(&self, now: Now) -> Now {
+        if planted(Bug::TtlByOwnClock) {
+            return now;
+        }
+        Now { unix_ms: self.median.read(now).earliest_ms, ..now }
     }
 
     /// The time by which this or another replica may have purged.
     pub(crate) fn any_purge_ms(&self, now: Now) -> u64 {
-        now.unix_ms.max(self.median.unix_ms(now))
+        now.unix_ms.max(self.median.read(now).latest_ms)
     }
 }

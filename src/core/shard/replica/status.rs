@@ -44,7 +44,7 @@ pub(crate) enum Duty {
     ServeFeed,
     /// Offer its clock and keys to other replicas, for anti-entropy or a ring change.
     BeSource,
-    /// Purge, evict or collect by its own clock.
+    /// Purge, evict or collect without asking others.
     Purge,
     /// Mint a dot to spread what a merge has removed.
     SpreadRemoval,

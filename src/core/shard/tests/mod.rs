@@ -8,6 +8,7 @@ mod collector;
 mod content_check;
 mod cost;
 mod disk_queue;
+mod expired;
 mod feed;
 pub(super) mod harness;
 mod hints;

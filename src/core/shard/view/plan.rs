@@ -15,6 +15,9 @@
 //! | a read of a key | plain | log; in a primary's ordinary buckets, local at level `one` |
 //! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
 //!
+//! A plain read at `strict` goes on to the log if it finds an expired value
+//! ([`makes_expiry_durable`]).
+//!
 //! Deletes and EXPIRE stay plain where `ShardView::orders_writes` is false, except for an EXPIRE of
 //! a value that came from the log. So they do at `local`, like `KEEPTTL` and a past expiry. There a
 //! delete of a value from the log tries the log first ([`plan_at_leader`]).
@@ -46,6 +49,7 @@ use super::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::api::size::Size;
 use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::{NodeId, Object};
+use crate::cluster::Layout;
 use crate::hash::Key;
 use crate::planted::{Bug, planted};
 pub(crate) use batches::{
@@ -118,6 +122,15 @@ pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Pat
         Op::Search(search) => plain_unless(logs_reads && search.fresh, Path::PlainAfterLog),
         Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => Path::Plain,
     }
+}
+
+/// Whether a read or scan, whose level is resolved, has the log delete the expired values that it
+/// finds. A node without peers has one clock, and convergent values never pass through the log.
+#[inline]
+pub(crate) fn makes_expiry_durable(layout: &Layout, read: &Request) -> bool {
+    Demand::of_read(read).is_strict
+        && layout.has_peers()
+        && read.op.bucket().is_some_and(|it| !it.is_internal() && !layout.is_convergent(it))
 }
 
 /// The path of a plain EXPIRE, or a plain delete without a context, once its leader has `found` the

@@ -28,6 +28,7 @@ use crate::api::{
     Transaction, Variation,
 };
 use crate::causality::Entry;
+use crate::cluster::View;
 use crate::hash::{self, BucketId, Key, Token};
 use crate::limits::{
     ANSWER_BYTES_MAX, BLOCKED_RENEWAL_MS, PAGE_KEYS_MAX, SCAN_TIMEOUT_MS, WRITE_TIMEOUT_MS,
@@ -80,7 +81,7 @@ pub struct Call {
     pub(super) slot: Option<u16>,
     /// The level and the bucket that the connection had for a Redis command.
     pub(super) consistency: (Option<Consistency>, BucketId),
-    level: pages::Level,
+    pub(super) level: pages::Level,
     /// What the slow log would show of it.
     pub(super) excerpt: Excerpt,
     /// Its line in the audit trail, if it gets one.
@@ -645,6 +646,20 @@ impl Replies {
             let Some(read) = reply.read() else { return (hits, misses) };
             if read.siblings.is_empty() { (hits, misses + 1) } else { (hits + 1, misses) }
         })
+    }
+
+    /// The time at which its reads are shown. A connection cannot make an expiry durable, so a
+    /// strict read whose value has expired on the way is dated just before that.
+    #[inline]
+    pub(super) fn shown_at(&self, now: Now, level: pages::Level, view: &View) -> Now {
+        let values = self.as_slice().iter().filter_map(Reply::read).flat_map(|it| &it.siblings);
+        let first_ms = values.filter(|it| it.is_expired(now.unix_ms)).map(|it| it.expiry_ms).min();
+        match (first_ms, &view.layout) {
+            (Some(at_ms), Some(layout)) if level.makes_expiry_durable(layout) => {
+                Now { unix_ms: at_ms - 1, ..now }
+            }
+            _ => now,
+        }
     }
 
     /// Removes the values that have expired by `unix_ms`. This is the last step before encoding,

@@ -16,10 +16,12 @@ use crate::api::collection::paged::Head;
 use crate::api::convergent::chunks::{MemberRead, Wanted, is_chunked};
 use crate::api::{Command, Consistency, Fault, Op, Read, Reply, Request, Transaction};
 use crate::causality::{Entry, Ring, SessionPart};
-use crate::hash::{Key, Token};
+use crate::cluster::Layout;
+use crate::hash::{BucketId, Key, Token};
 use crate::limits::{ANSWER_BYTES_MAX, PAGE_READ_TIMEOUT_MS, WHOLE_COLLECTION_BYTES_MAX};
 use crate::redis::eval::{self, Stop};
 use crate::redis::wanted::{surely_reads_pages, wanted_members};
+use crate::shard::{makes_expiry_durable, resolve_read};
 use crate::time::{Mono, Now};
 
 /// The values that an answer shows.
@@ -39,6 +41,7 @@ pub(in crate::wire) struct Level {
     consistency: Consistency,
     by_policy: bool,
     numbers: [Option<u8>; 2],
+    bucket: BucketId,
 }
 
 /// How the replies to a call become the result of its transaction.
@@ -74,7 +77,16 @@ impl Level {
             consistency: request.level,
             by_policy: request.by_policy,
             numbers: [request.r, request.w],
+            bucket: request.op.bucket().unwrap_or_default(),
         }
+    }
+
+    /// Whether a read at this level reports an expiry only once that is durable.
+    #[cold]
+    pub(super) fn makes_expiry_durable(self, layout: &Layout) -> bool {
+        let Self { consistency: level, by_policy, numbers: [r, w], bucket } = self;
+        let mut read = Request { level, by_policy, r, w, ..Request::new(Op::Count { bucket }) };
+        resolve_read(layout, &mut read) && makes_expiry_durable(layout, &read)
     }
 }
 

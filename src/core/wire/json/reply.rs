@@ -291,7 +291,7 @@ impl Writer<'_> {
             (Body::Library, Reply::Evaluated { result, .. }) => self.library(&result.value),
             (Body::Ledger, Reply::Read(read)) => self.ledger(&read),
             (Body::FormerValues, Reply::Page(page)) => self.former_values(&page),
-            (Body::Ttl, Reply::Read(read)) => self.ttl(&read, facts.now.unix_ms),
+            (Body::Ttl, Reply::Read(read)) => self.ttl(&read, facts.cluster_now().unix_ms),
             (Body::Set { previous }, Reply::Written(written)) => {
                 self.raw(r#"{"ok":true,"seq":"#);
                 put_decimal(self.out, facts.next_write_seq());
@@ -390,7 +390,7 @@ impl Writer<'_> {
             self.raw(r#"{"ok":true,"ttl_ms":null"#);
         } else {
             self.raw(r#"{"ok":true"#);
-            self.number("ttl_ms", winner.expiry_ms.saturating_sub(unix_ms));
+            self.number("ttl_ms", winner.expiry_ms.saturating_sub(unix_ms).max(1));
             self.number("expires_ms", winner.expiry_ms);
         }
         self.close();

@@ -14,7 +14,7 @@ use crate::causality::NodeId;
 use crate::cluster::ring::Status;
 use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::{BucketId, PartitionId};
-use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
+use crate::limits::CLOCK_WARNING_MS;
 use crate::shard::{Forecast, ReplicaCondition, Shortage};
 use crate::wire::{Condition, Conditions, Gauges};
 
@@ -151,20 +151,10 @@ impl Evidence<'_> {
         })
     }
 
-    /// A coordinator hides expired values by its own clock, whichever replicas have answered.
     fn clock(&self) -> Option<Failure> {
-        let skew_ms = clock_skew_ms(self.view, self.gauges);
-        let (reason, is_unready) = if self.holds_here(Condition::ClockWrong) {
-            (String::from("a majority contradicts the clock of this node"), true)
-        } else if skew_ms > CLOCK_WARNING_MS.cast_signed() {
-            let seconds = skew_ms / 1_000;
-            // Of two members neither can be suspect. Their median lies halfway between them.
-            let hides_keys = skew_ms > (CLOCK_SKEW_MS_MAX / 2).cast_signed();
-            (format!("the clock of this node is {seconds} s ahead of the median"), hides_keys)
-        } else {
-            return None;
-        };
-        Some(Failure::new("reads of keys with a TTL", &reason, is_unready))
+        let reason = "a majority contradicts the clock of this node";
+        let requests = "writes with a TTL that no other replica can lead";
+        self.holds_here(Condition::ClockWrong).then(|| Failure::new(requests, reason, true))
     }
 
     fn bucket(&mut self, name: &str) -> Option<Failure> {
@@ -197,11 +187,12 @@ impl Evidence<'_> {
     }
 }
 
-/// The warning for a clock that is behind. It hides no live key, so it fails no request.
-pub(super) fn slow_clock(view: &View, gauges: &Gauges) -> Option<String> {
-    let behind_ms = clock_skew_ms(view, gauges).min(0).unsigned_abs();
-    (behind_ms > CLOCK_WARNING_MS)
-        .then(|| format!("the clock of this node is {} s behind the median", behind_ms / 1_000))
+/// The warning for a clock that is off. It fails no request, because TTLs follow cluster time.
+pub(super) fn skewed_clock(view: &View, gauges: &Gauges) -> Option<String> {
+    let skew_ms = clock_skew_ms(view, gauges);
+    let (off_ms, side) = (skew_ms.unsigned_abs(), if skew_ms < 0 { "behind" } else { "ahead of" });
+    (off_ms > CLOCK_WARNING_MS)
+        .then(|| format!("the clock of this node is {} s {side} the median", off_ms / 1_000))
 }
 
 /// How far this node's clock is ahead of the median; 0 if a clock that is known to be wrong may

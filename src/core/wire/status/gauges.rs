@@ -4,7 +4,7 @@
 //! independent atomic, so an answer is not a consistent snapshot.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::fsyncs::Fsyncs;
@@ -15,6 +15,7 @@ use crate::causality::NodeId;
 use crate::cluster::ClockReport;
 use crate::redis::notifications::EventFlags;
 use crate::shard::{HintsHeld, ShardId, SiteLag, SiteLags};
+use crate::time::{ClockRange, ClusterTime, MedianClock, Now};
 use crate::wire::diagnostics::{Activity, SlowLog};
 use crate::wire::search::IndexGauges;
 use crate::wire::stats::{CommandStats, RequestCounters, Traffic};
@@ -59,6 +60,16 @@ const NAMES: [&str; 20] = [
 /// The number of anti-entropy gauges, which come last.
 const OF_REPLICAS: usize = 3;
 
+/// A [`MedianClock`] that every answer can read without a lock.
+#[derive(Debug)]
+struct SharedMedian([[AtomicI64; 2]; 2]);
+
+impl Default for SharedMedian {
+    fn default() -> Self {
+        Self(MedianClock::default().0.map(|pair| pair.map(AtomicI64::new)))
+    }
+}
+
 /// The gauges of one node.
 #[derive(Debug, Default)]
 pub struct Gauges {
@@ -78,6 +89,7 @@ pub struct Gauges {
     process: Mutex<Process>,
     /// How the members' clocks compare.
     clocks: Mutex<ClockReport>,
+    median: SharedMedian,
     /// Log lines that the process has dropped, as of the last STATUS.
     log_lines_dropped: AtomicU64,
     /// The memory that the fullest shard cannot give up, in percent of its budget.
@@ -285,6 +297,20 @@ impl Gauges {
     /// Publishes how the members' clocks compare.
     pub fn set_clocks(&self, report: ClockReport) {
         *self.clocks.lock().unwrap_or_else(PoisonError::into_inner) = report;
+    }
+
+    /// Publishes what [`Gauges::cluster_time`] needs of the other members' clocks.
+    pub fn set_clock_range(&self, range: ClockRange) {
+        for (shared, &origin) in self.median.0.iter().flatten().zip(range.median.0.as_flattened()) {
+            shared.store(origin, Ordering::Relaxed);
+        }
+    }
+
+    /// Cluster time at a reading of this node's clocks.
+    #[inline]
+    pub fn cluster_time(&self, now: Now) -> ClusterTime {
+        let load = |pair: &[AtomicI64; 2]| pair.each_ref().map(|it| it.load(Ordering::Relaxed));
+        MedianClock(self.median.0.each_ref().map(load)).read(now)
     }
 
     /// How the members' clocks compare.

@@ -3,7 +3,7 @@
 //!
 //! `failures.rs` finds the requests that fail, and says which of them make a node unready.
 
-use super::failures::{Failure, slow_clock};
+use super::failures::{Failure, skewed_clock};
 use super::outages::{LOG_HAS_STOPPED, outages};
 use super::protocols;
 use crate::causality::NodeId;
@@ -52,7 +52,7 @@ impl Readiness {
         let absent = absent_members(view);
         let worst = mismatch.or_else(|| waiting_restore(ring?));
         let worst = worst.or_else(|| ailments(view, gauges).next().map(|(_, sentence)| sentence));
-        let worst = worst.or_else(|| slow_clock(view, gauges)).or_else(|| late_rollback(ring?));
+        let worst = worst.or_else(|| skewed_clock(view, gauges)).or_else(|| late_rollback(ring?));
         let worst = worst.or_else(|| undecided_change(ring?));
         if let Some(failure) = Failure::worst(view, layout, gauges, ring) {
             return Self::failing(failure, absent, worst);

@@ -1,7 +1,11 @@
 //! Tests of expiry (TTL) in both protocols. The fake node's clock always reads 61,000 ms.
 
+use std::sync::Arc;
+
 use super::super::testing::{UNIX_MS, World};
 use crate::api::{EXPIRY_MS_MAX, Expiry, Op, WriteContext};
+use crate::causality::NodeId;
+use crate::cluster::{ClusterId, Layout, Role};
 
 const SECOND: u64 = 1_000;
 
@@ -189,6 +193,32 @@ fn what_is_over_is_neither_shown_nor_counted_nor_renewed() {
     assert_eq!(json(&mut other, r#"{"cmd":"EXPIRE","key":"k","ttl":5}"#).trim_end(), absent);
     let answer = json(&mut other, r#"{"cmd":"GET","key":"k","siblings":true}"#);
     assert!(answer.starts_with(r#"{"ok":true,"values":[],"context":"#), "{answer}");
+}
+
+#[test]
+fn a_value_that_expires_on_its_way_is_shown_only_to_a_strict_read_in_a_cluster() {
+    let mut world = check(&[(&format!("SET k v PXAT {UNIX_MS}"), "+OK\r\n")]);
+    let role = |number: u8| Role {
+        name: format!("n{number}"),
+        public_key: [number; 32],
+        zone: String::new(),
+        capacity: 100,
+        cluster_addr: String::new(),
+        client_addr: String::new(),
+    };
+    let roles = [1, 2, 3].map(|number| (NodeId([number; 16]), role(number))).into();
+    let layout = Some(Arc::new(Layout::bootstrap(ClusterId([7; 16]), 4, 3, roles)));
+    world.node().layout.clone_from(&layout);
+    assert_eq!(world.say("GET k\r\n"), "$1\r\nv\r\n");
+    assert_eq!(world.say("PTTL k\r\n"), ":1\r\n");
+    let mut other = World::new();
+    other.node().entries.clone_from(&world.node().entries);
+    other.node().layout = layout;
+    for (fields, is_shown) in [("", true), (r#","level":"quorum""#, false), (r#","r":1"#, false)] {
+        let answer = json(&mut other, &format!(r#"{{"cmd":"TTL","key":"k"{fields}}}"#));
+        let expected = if is_shown { r#""ttl_ms":1,"# } else { "not_found" };
+        assert!(answer.contains(expected), "{fields}: {answer}");
+    }
 }
 
 #[test]

@@ -827,6 +827,7 @@ impl Running {
             out.push(Effect::Dial(addrs));
         }
         if let Some(range) = self.cluster.take_clock_range() {
+            self.gauges.set_clock_range(range);
             self.lanes.iter_mut().for_each(|lane| lane.worker.report_clocks(range));
         }
         if let Some(times) = self.cluster.take_round_trips() {

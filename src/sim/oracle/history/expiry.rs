@@ -1,9 +1,13 @@
-//! Expiry oracle. E1: no value is returned after its expiry time, by the answering node's clock.
+//! Expiry oracle. E1: no value is returned after its expiry time, by the answering node's cluster
+//! time. A strict read is judged by the lowest cluster time while it ran, since any node may
+//! decide.
 //! E2: a value that a replica has removed as expired does not come back to that replica.
+//! E3: a value that a strict read has found expired is returned by no later strict read.
 //!
-//! A value that has expired by any node's clock may be gone, because each replica uses its own
-//! clock (see docs/consistency.md). From the first instant at which any clock says so, and only if
-//! it was written by then, the value counts as deleted, along with everything that it superseded.
+//! A value that has expired by any node's clock or cluster time may be gone, because a node that
+//! has compared no clocks yet uses its own. From the first instant at which any of them says so,
+//! and only if it was written by then, the value counts as deleted, along with everything that it
+//! superseded.
 
 use bytes::Bytes;
 use peerage_core::api::RequestId;
@@ -14,6 +18,7 @@ use super::dots::Dots;
 use super::{Event, History, Read, Reader};
 
 const E1: &str = "E1 no expired value is returned";
+const E3: &str = "E3 a value that was seen to expire stays away";
 
 impl History {
     /// Sets the time to the most advanced wall clock of any node, and expires values accordingly.
@@ -24,6 +29,44 @@ impl History {
             for event in entry.remove() {
                 self.end(event);
             }
+        }
+    }
+
+    /// Notes a time that one node has reached.
+    pub(crate) fn note_reached(&mut self, unix_ms: u64) {
+        self.note_time(self.unix_ms.max(unix_ms));
+    }
+
+    /// Checks the values that a strict read has returned in a cluster. If they are `all` of the
+    /// key, it has also reported the expiry of the others.
+    pub(crate) fn check_stays_expired(
+        &mut self,
+        partition: PartitionId,
+        key: &Key,
+        values: &[Bytes],
+        all: bool,
+        reader: Read,
+    ) {
+        let Some(facts) = self.keys.get_mut(key) else { return };
+        let is_gone = |dot| facts.seen_expired_us.get(dot).is_some_and(|&at| at < reader.began_us);
+        let mut shown = values.iter().filter_map(|it| Some((it, facts.by_value.get(it)?)));
+        let back = shown.find(|(_, dots)| !dots.is_empty() && dots.iter().all(is_gone));
+        let back = back.map(|(value, dots)| (value.clone(), dots.clone()));
+        for &dot in facts.over.iter().filter(|_| all) {
+            let Some(event) = self.events.get(&(partition, dot)) else { continue };
+            let write = event.write.and_then(|id| self.writes.get(&id));
+            // Of a value with several events, the read need not have met each.
+            let is_only = |value| facts.by_value.get(value).is_some_and(|dots| dots.len() == 1);
+            if write.is_some_and(|write| write.is_owed_to(reader))
+                && event.value.as_ref().is_some_and(|it| is_only(it) && !values.contains(it))
+            {
+                facts.seen_expired_us.entry(dot).or_insert(self.now_us);
+            }
+        }
+        if let Some((value, dots)) = back
+            && !self.excuses(partition, key, &dots)
+        {
+            self.violate(E3, key, format!("{} was returned again", value.escape_ascii()));
         }
     }
 
@@ -195,7 +238,7 @@ impl History {
 mod tests {
     use peerage_core::causality::Actor;
 
-    use super::E1;
+    use super::{E1, E3};
     use crate::oracle::history::*;
 
     const HOME: PartitionId = PartitionId(0);
@@ -307,6 +350,20 @@ mod tests {
             history.expire_at_once(&key, Dot { actor: Actor(2), seq: 1 }, RequestId(9));
             assert_eq!(history.dots_of(write).count(), dots, "{write:?}");
         }
+    }
+
+    #[test]
+    fn a_value_may_not_return_after_a_strict_read_has_missed_it() {
+        let (mut history, key, values) = history();
+        let reader = |began_us| Read::from(Reader { began_us, majority: true });
+        history.note_time(100);
+        history.check_stays_expired(HOME, &key, &values[1..], true, reader(11));
+        history.now_us = 20;
+        history.check_stays_expired(HOME, &key, &[], true, reader(12));
+        history.check_stays_expired(HOME, &key, &values[1..], false, reader(19));
+        assert_eq!(found(&history), [""; 0], "the reads overlap");
+        history.check_stays_expired(HOME, &key, &values[1..], false, reader(21));
+        assert_eq!(found(&history), [E3]);
     }
 
     #[test]

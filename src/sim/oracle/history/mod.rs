@@ -168,6 +168,8 @@ struct Facts {
     loser_expiries_ms: BTreeMap<Dot, u64>,
     /// Events that have expired by some node's clock.
     over: Dots,
+    /// When a strict read first left out each of those.
+    seen_expired_us: BTreeMap<Dot, u64>,
     /// Requests that a coordinator turned into a delete, with the most advanced clock at that time.
     valueless: BTreeMap<RequestId, u64>,
     /// The events that forged tokens for this key cover.
@@ -389,6 +391,7 @@ impl History {
         let Some(minted) = self.events.remove(&event) else { return };
         let Some(facts) = self.keys.get_mut(&minted.key) else { return };
         facts.entries.remove(&event.1);
+        facts.seen_expired_us.remove(&event.1);
         let Facts { dots, replaced, deleted, named, over, by_value, .. } = facts;
         let sets = [dots, replaced, deleted, named, over].into_iter().chain(by_value.values_mut());
         for dots in sets.chain(

@@ -24,7 +24,7 @@ impl History {
                     && earlier.value != later.value
                     && rank(second) < rank(first)
             });
-            inverted.find_map(|(_, later)| clocks.wrong_during(earlier.at_us..=later.at_us))
+            inverted.find_map(|(_, later)| clocks.wall_wrong_during(earlier.at_us..=later.at_us))
         })
     }
 }

@@ -176,7 +176,7 @@ pub(crate) fn check_final_state(world: &mut World) {
         let (key, truth) = (Key::plain(name(key)), &world.truth);
         let is_excused = |older, newer| {
             let inversion = history.inversion_us(older, newer);
-            let clock = inversion.and_then(|period_us| truth.clocks.wrong_during(period_us));
+            let clock = inversion.and_then(|period_us| truth.clocks.wall_wrong_during(period_us));
             books.excuse(LOST_WRITE, &key, truth.history.loss_among(history.events_after(older)))
                 || books.excuse(INVERTED_TIMESTAMPS, &key, clock)
         };

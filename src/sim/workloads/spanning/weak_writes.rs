@@ -212,9 +212,9 @@ impl Trial {
         let cause = Cause::new("level one", self.began_us..=changed_us);
         let is_unaware = self.witness.as_ref().is_some_and(Witness::missed_each_other);
         let period_us = self.began_us..=changed_us.max(self.acknowledged_us.unwrap_or(0));
-        let skew_ms = 2 * truth.clocks.error_us(period_us.clone()) / 1_000;
+        let skew_ms = 2 * truth.clocks.wall_error_us(period_us.clone()) / 1_000;
         let is_outdated = !self.deletes && self.has_siblings && skew_ms > Bound::BackdatingMs.get();
-        let clock = truth.clocks.wrong_during(period_us).filter(|_| is_outdated);
+        let clock = truth.clocks.wall_wrong_during(period_us).filter(|_| is_outdated);
         env.books.excuse(UNAWARE, key, is_unaware.then_some(cause))
             || env.books.excuse(INVERTED_TIMESTAMPS, key, clock)
             || env.books.excuse(UNHEARD, key, (self.deletes && !was_calm).then_some(cause))

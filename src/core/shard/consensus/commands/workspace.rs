@@ -76,7 +76,7 @@ pub(crate) struct Workspace {
     pub(super) partition: PartitionId,
     /// For the policies and the merge rules of buckets.
     pub(crate) layout: Option<Arc<Layout>>,
-    /// The leader's wall clock, by which values expire.
+    /// Cluster time at the leader, by which values expire.
     pub(super) unix_ms: u64,
     /// What TIME returns to the current script.
     pub(crate) time_us: u64,

@@ -199,7 +199,7 @@ impl Campaign {
 /// The first entry under a new actor, after the entry `last` if there was one.
 fn restart(env: &Env<'_, '_>, ballot: Ballot, last: Option<Head>) -> Arc<LogEntry> {
     let known = env.position().actor.max(last.map_or(Actor(0), |head| head.last.actor));
-    let unix_ms = env.cx.now.unix_ms;
+    let unix_ms = env.cx.own_now.unix_ms;
     // The new actor's generation also depends on the time, because this replica may not have heard
     // of the newest actor.
     let seconds = u32::try_from(unix_ms / 1_000).unwrap_or(0);

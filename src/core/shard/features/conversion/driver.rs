@@ -359,14 +359,15 @@ impl ConversionOp {
         );
         Ok(DriverState::Proposing(ConversionStep::EndStage {
             epoch: self.epoch,
-            unix_ms: cx.now.unix_ms,
+            unix_ms: cx.own_now.unix_ms,
         }))
     }
 }
 
-/// A clock that is ahead would hide keys with a TTL from the scan.
+/// A wrong clock would misdate the end of a stage. One that has not been compared yet could also
+/// hide keys with a TTL from the scan.
 fn check_clock(cx: &Context<'_>) -> Result<(), Fault> {
-    if cx.clocks.check.allows_purge(cx.now) {
+    if cx.clocks.check.allows_purge(cx.own_now) {
         Ok(())
     } else {
         Err(obstacle("the clocks of the nodes disagree"))

@@ -94,7 +94,7 @@ fn apply_change(
             let owned = cx.partitions.owned_mut(partition).expect("it was checked as owned");
             let minted = owned.mint(stored.clone(), write, cx.now.unix_ms);
             if let Some(stamp) = minted.stamp() {
-                cx.requests.insert(key.token, stamp, cx.now);
+                cx.requests.insert(key.token, stamp, cx.own_now);
             }
             let (record, item) = match minted.effect {
                 WriteEffect::Change(record) => {

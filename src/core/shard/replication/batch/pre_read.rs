@@ -82,7 +82,8 @@ impl PreReads {
         let mut left: Vec<_> = read.map(|item| (item.key.clone(), name(item))).collect();
         let first = &items.first()?.key;
         let late_id = request.request_id.filter(|&id| {
-            id.unix_ms().is_some_and(|created_ms| created_ms + BATCH_LEADER_MS <= cx.now.unix_ms)
+            id.unix_ms()
+                .is_some_and(|created_ms| created_ms + BATCH_LEADER_MS <= cx.own_now.unix_ms)
                 && !is_replay
                 && request.level != Consistency::One
                 && !cx.requests.is_done(first.token, id)

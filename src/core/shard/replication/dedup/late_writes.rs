@@ -112,7 +112,7 @@ pub(crate) fn forward_applied(cx: &mut Context<'_>, routing: Routing, request: B
 /// Whether a write is old enough that another replica may have applied it unknown to this one.
 pub(crate) fn may_be_done(cx: &Context<'_>, request: &Request, place: &KeyPlacement) -> bool {
     let is_late = created_ms(request).is_some_and(|created_ms| {
-        cx.now.unix_ms > created_ms.saturating_add(Bound::LateWriteMs.get())
+        cx.own_now.unix_ms > created_ms.saturating_add(Bound::LateWriteMs.get())
     });
     is_late && answers_needed(cx.view, request, place) > 0
 }

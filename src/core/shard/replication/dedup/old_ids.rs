@@ -22,11 +22,11 @@ pub(crate) fn note_gaps(cx: &mut Context<'_>, is_lost: bool, is_new_ring: bool) 
             cx.requests.forgotten.on_copy(owned.id(), cx.now.mono);
         }
     }
-    let newest = cx.requests.recover(cx.now);
-    cx.clocks.hybrid.observe(newest, cx.now);
+    let newest = cx.requests.recover(cx.own_now);
+    cx.clocks.hybrid.observe(newest, cx.own_now);
     if is_lost {
-        let latest = cx.clocks.hybrid.tick(cx.now);
-        cx.requests.mark_gaps(cx.now, latest);
+        let latest = cx.clocks.hybrid.tick(cx.own_now);
+        cx.requests.mark_gaps(cx.own_now, latest);
     }
 }
 
@@ -34,7 +34,9 @@ pub(crate) fn note_gaps(cx: &mut Context<'_>, is_lost: bool, is_new_ring: bool) 
 pub(crate) fn store_gap(cx: &mut Context<'_>, id: PartitionId) {
     let Some(layout) = cx.view.layout() else { return };
     let (token, _) = id.tokens(layout.partitions);
-    let Some((key, former)) = cx.requests.forgotten.key_of_copy(id, token, cx.now) else { return };
+    let Some((key, former)) = cx.requests.forgotten.key_of_copy(id, token, cx.own_now) else {
+        return;
+    };
     cx.partitions.store_local(cx.table, Record::without_event(key, id, FencedRequest::presence()));
     if let Some(former) = former {
         cx.partitions.store_local(cx.table, Record::without_event(former, id, Object::default()));
@@ -47,10 +49,10 @@ pub(crate) fn is_too_old(cx: &Context<'_>, partition: PartitionId, id: RequestId
         return false;
     }
     // Within a coordinator's failover, retry markers tell the attempts apart.
-    if !id.is_given() && !cx.clocks.lateness(cx.now).is_late(id) {
+    if !id.is_given() && !cx.clocks.lateness(cx.own_now).is_late(id) {
         return false;
     }
-    let now = Now { unix_ms: cx.now.unix_ms.min(cx.clocks.median.unix_ms(cx.now)), ..cx.now };
+    let now = Now { unix_ms: cx.own_now.unix_ms.min(cx.now.unix_ms), ..cx.now };
     let forgotten = &cx.requests.forgotten;
     forgotten.covers(id, now)
         || forgotten.predates_copy(id, partition, now) && cx.clocks.lateness(now).is_late(id)

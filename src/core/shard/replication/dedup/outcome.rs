@@ -102,7 +102,7 @@ fn fence_request(
     sometimes!("a replica fenced a request id");
     let refusal = FencedRequest::new(key, id);
     let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
-    let old = cx.requests.refuse(refusal.clone(), cx.now);
+    let old = cx.requests.refuse(refusal.clone(), cx.own_now);
     let mut records = Records::from([Box::new(refusal.record(partition))]);
     records.extend(old.into_iter().map(|old| {
         let home = old.token().partition(partitions);

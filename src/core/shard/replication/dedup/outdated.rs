@@ -56,7 +56,7 @@ fn may_lose(
     written: Hlc,
 ) -> bool {
     let outranks = |winner: &Entry| winner.is_backdated() && winner.hlc > written;
-    let now = cx.clocks.write.common_time(Hlc::from_unix_ms(cx.now.unix_ms), cx.now.mono);
+    let now = cx.clocks.write.common_time(Hlc::from_unix_ms(cx.own_now.unix_ms), cx.now.mono);
     let may_lose = cx.view.replicas(partition).len() > 1
         && (held.winner().is_some_and(outranks)
             || written < backdated(now)

@@ -1,5 +1,5 @@
-//! What a purge may remove of a key. It waits for the clocks of other members, and for writes that
-//! have not arrived if the key's fate may depend on them.
+//! What a purge may remove of a key. It waits for writes that have not arrived if the key's fate
+//! may depend on them.
 
 use super::losers::LoserQuery;
 use crate::api::Consistency;
@@ -19,8 +19,8 @@ use crate::shard::view::{Demand, Quorum};
 
 /// The longest pause before a purge that has to wait is attempted again, in milliseconds.
 const RETRY_MS_MAX: u64 = 600_000;
-/// The longest pause for a purge that waits for a slower clock, which may be corrected at any time.
-const CLOCK_RETRY_MS_MAX: u64 = 30_000;
+/// The pause for a purge that waits for an open round of the log, in milliseconds.
+const ROUND_RETRY_MS: u64 = 30_000;
 
 /// What may be purged of a key now. Also starts the checks that the rest waits for.
 pub(crate) fn of(
@@ -34,26 +34,15 @@ pub(crate) fn of(
     if object.ctx.has_pending_markers() {
         // An expired value must still hide what an open round of the log writes.
         let is_due = object.expiries().any(|at_ms| at_ms <= now.unix_ms);
-        return Horizon { retry_ms: is_due.then_some(CLOCK_RETRY_MS_MAX), ..Horizon::at(0) };
+        return Horizon { retry_ms: is_due.then_some(ROUND_RETRY_MS), ..Horizon::at(0) };
     }
     if object.has_expiry() && holds::postpones(cx, partition, Keys::At(key.token)) {
         // The transaction may have extended the value's TTL, and would mistake a purge for a
         // delete.
         return Horizon { retry_ms: Some(EXPIRY_CHECK_MS), ..Horizon::at(0) };
     }
-    let purge_ms = cx.clocks.purge_ms(now);
-    let due_ms = purge_ms.saturating_sub(Bound::ExpiredKeptMs.get());
-    let mut horizon = Horizon::at(due_ms);
-    if purge_ms < now.unix_ms {
-        let is_early = |at_ms: u64| {
-            due_ms < at_ms && at_ms.saturating_add(Bound::ExpiredKeptMs.get()) <= now.unix_ms
-        };
-        let idle = idle_metadata(object).into_iter().map(idle_since_ms);
-        if let Some(at_ms) = object.expiries().chain(idle).filter(|&at_ms| is_early(at_ms)).min() {
-            sometimes!("a purge waited for the clocks of other members");
-            horizon.retry_ms = Some((at_ms - due_ms).clamp(EXPIRY_CHECK_MS, CLOCK_RETRY_MS_MAX));
-        }
-    }
+    let due_ms = now.unix_ms.saturating_sub(Bound::ExpiredKeptMs.get());
+    let horizon = Horizon::at(due_ms);
     let may_be_extended =
         view.is_convergent(key.bucket) || view.has_renewals() && !key.bucket.is_internal();
     if may_be_extended || object.has_parts() {

@@ -1,8 +1,9 @@
 //! Purges expired values, and collects tombstones and long contexts once the clock covers them.
 //!
-//! Reads hide expired values. Some time later, each replica independently removes them by its own
-//! clock, if that is trusted. A key is also examined when it expires, so that counts leave it out.
-//! A purge may first have to wait for other replicas and their clocks (`horizon.rs`).
+//! Reads hide expired values, and strict ones have the log delete them (`read/expired.rs`). Some
+//! time later, each replica independently removes the rest by cluster time, if its own clock is
+//! trusted. A key is also examined when it expires, so that counts leave it out. A purge may first
+//! have to wait for the writes of other replicas (`horizon.rs`).
 //!
 //! This is not a delete and mints no dot. The partition clock still covers the removed
 //! entry, so a replica that still holds it drops it at the next merge. Only the expired version is
@@ -38,7 +39,7 @@ pub(crate) fn on_timer(cx: &mut Context<'_>) {
     cx.partitions.expiring.follow_clock(cx.now.unix_ms);
     // Tokens that were postponed one by one would still be counted after the start.
     let is_starting = cx.is(Condition::Starting) || cx.view.layout().is_none();
-    if is_starting || !cx.clocks.check.allows_purge(cx.now) {
+    if is_starting || !cx.clocks.check.allows_purge(cx.own_now) {
         cx.partitions.expiring.pause(cx.now.mono.plus_ms(PAUSE_MS));
         return;
     }
@@ -71,7 +72,7 @@ pub(crate) fn earliest_purge_ms(cx: &Context<'_>) -> u64 {
 
 /// `cleared` has the versions of a key for which a majority has just reported no unknown loser.
 fn purge_token(cx: &mut Context<'_>, token: Token, cleared: &[Dot]) {
-    if !cx.clocks.check.allows_purge(cx.now) {
+    if !cx.clocks.check.allows_purge(cx.own_now) {
         return cx.partitions.expiring.schedule(token, 0);
     }
     let Some(layout) = cx.view.layout() else { return purge_later(cx, token) };

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Completed;
+use super::{Completed, DurableExpiry};
 use crate::api::collect::Moment;
 use crate::api::deadline::Deadline;
 use crate::api::{Collect, Fault, Request};
@@ -175,6 +175,7 @@ impl SharedReads {
                     deadline,
                     depends_on,
                     context: false,
+                    expiry: DurableExpiry::of(cx.view, &read.request),
                     unsettled,
                     instant: read.instant,
                 }
@@ -305,7 +306,8 @@ fn show_local_copy(
     // If the command fails, its session must forget nothing because of this reply.
     let unsettled = request.session.as_ref().map(|it| it.seen.clone()).unwrap_or_default();
     let (context, instant) = (false, None);
-    Completed { origin, key, partition, deadline, depends_on, context, unsettled, instant }
+    let expiry = DurableExpiry::of(cx.view, request);
+    Completed { origin, key, partition, deadline, depends_on, context, expiry, unsettled, instant }
         .reply(cx, object);
     true
 }

@@ -6,11 +6,13 @@
 //! replica is hedged once and then bypassed. A read applies no write, so all its failures are
 //! refusals.
 //!
-//! `session.rs` adds the session guarantees, and `outline.rs` the reads that show no value.
+//! `session.rs` adds the session guarantees, `outline.rs` the reads that show no value, and
+//! `expired.rs` what a strict read does with an expired value.
 
 pub(crate) mod confirm;
 pub(crate) mod count;
 mod errors;
+mod expired;
 mod joint;
 pub(crate) mod occupancy;
 mod outline;
@@ -48,6 +50,7 @@ use crate::shard::protocol::{Late, Message, Nack, Origin, ReadAnswer, Seq, Witne
 use crate::shard::replica::{Keys, Partition};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
 use crate::time::Mono;
+use expired::DurableExpiry;
 
 /// Every replica sends payloads up to this many bytes in its first answer; only one sends larger
 /// ones.
@@ -64,6 +67,7 @@ pub(crate) struct ReadOp {
     consistency: Demand,
     /// Whether the client wants the context token.
     context: bool,
+    expiry: Option<DurableExpiry>,
     /// Whether the replicas may leave out the payloads.
     wants_outlines: bool,
     /// Replicas on which the result must be durable before the reply; 0 except at `strict`.
@@ -109,6 +113,7 @@ struct Completed<'k> {
     depends_on: Seq,
     /// Whether the client wants the context token.
     context: bool,
+    expiry: Option<DurableExpiry>,
     unsettled: PartitionClock,
     instant: Option<Moment>,
 }
@@ -166,6 +171,7 @@ fn begin_avoiding(
     let deadline = Deadline::after(cx.now.mono, request.left_ms);
     let (context, wants_context) = (request.context, request.context || pending_write.is_some());
     let full_up_to = outline::wanted_bytes(cx.view, request);
+    let expiry = DurableExpiry::of(cx.view, request);
     let owned = cx.partitions.owned(place.partition);
     let was_locked = owned.is_some_and(|owned| holds::delays_read(owned, Keys::At(key.token)));
     // Fast path: one answer is enough and this replica can give it.
@@ -180,13 +186,10 @@ fn begin_avoiding(
         let (witness, clocks_at) =
             serve::session_clocks(cx, place.partition, key, session.as_deref());
         let knows = |seen| witness.as_ref().is_some_and(|witness| witness.known.lacks(seen) == 0);
-        let mut knows_all = session.as_deref().is_none_or(knows);
-        if planted(Bug::SessionIgnored) {
-            knows_all = true;
-        }
-        if knows_all {
+        if session.as_deref().is_none_or(knows) || planted(Bug::SessionIgnored) {
             Completed {
                 depends_on: depends_on.max(clocks_at),
+                expiry,
                 unsettled: witness.map(|witness| witness.unsettled).unwrap_or_default(),
                 instant: lone_instant(cx, place),
                 ..Completed::new(origin, key, place.partition, deadline, context)
@@ -202,6 +205,7 @@ fn begin_avoiding(
         place: *place,
         consistency: Demand::of_read(request),
         context,
+        expiry,
         durable_on,
         wants_outlines: full_up_to == OUTLINE_ONLY,
         replicas: Collector::new(order::for_read(cx, quorum, late), deadline),
@@ -605,11 +609,11 @@ impl ReadOp {
     }
 
     fn show(self, cx: &mut Context<'_>, object: Object) -> Next<Self> {
-        let Self { origin, ref key, ref place, depends_on, context, unsettled, .. } = self;
+        let Self { origin, ref key, ref place, depends_on, context, expiry, unsettled, .. } = self;
         let deadline = self.replicas.deadline();
         let (partition, instant) = (place.partition, None);
         let completed =
-            Completed { origin, key, partition, deadline, depends_on, context, unsettled, instant };
+            Completed { origin, key, partition, deadline, depends_on, context, expiry, unsettled, instant };
         completed.show(cx, place, object, self.pending_write);
         None
     }
@@ -646,8 +650,8 @@ impl<'k> Completed<'k> {
         deadline: Deadline,
         context: bool,
     ) -> Self {
-        let (depends_on, unsettled, instant) = (Seq(0), PartitionClock::new(), None);
-        Self { origin, key, partition, deadline, depends_on, context, unsettled, instant }
+        let (depends_on, expiry, unsettled, instant) = (Seq(0), None, PartitionClock::new(), None);
+        Self { origin, key, partition, deadline, depends_on, context, expiry, unsettled, instant }
     }
 
     fn show(
@@ -663,9 +667,11 @@ impl<'k> Completed<'k> {
 
     #[inline(always)]
     fn reply(self, cx: &mut Context<'_>, object: Object) {
-        let Self { origin, key, partition, deadline, depends_on, context, unsettled, instant } =
-            self;
-        let observation = Observation { versions: Some(version_digest(&object)), instant };
+        let Self { origin, key, partition, deadline, depends_on, context, unsettled, .. } = self;
+        if let Some(expiry) = self.expiry.filter(|_| expired::has_expired(&object, cx.now.unix_ms)) {
+            return expiry.read(cx, origin, key, deadline, unsettled);
+        }
+        let observation = Observation { versions: Some(version_digest(&object)), instant: self.instant };
         let merge = if object.entries.len() > 1 { cx.view.merge_rule(key) } else { None };
         // A reader that sees a merged value needs the context, so that its write replaces all
         // siblings.

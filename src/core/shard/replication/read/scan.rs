@@ -17,6 +17,8 @@
 //! For CONFLICTS, each replica lists only its keys with siblings. Such a key is left out if another
 //! replica has seen all those siblings and lists no conflict.
 //!
+//! A strict page first has the log delete the expired keys that it leaves out (`expired.rs`).
+//!
 //! If a partition is unavailable or the request times out, the page ends before that partition.
 //! Only a page that made no progress fails.
 
@@ -24,6 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use super::expired::{ExpiredKeys, PageShape};
 use super::partition_query::PartitionQuery;
 use super::survey::{Question, Survey};
 use crate::api::deadline::Deadline;
@@ -90,6 +93,7 @@ pub(crate) struct ScanOp {
     density: usize,
     /// The deleted and expired keys that the page has passed.
     dead: usize,
+    expired: ExpiredKeys,
     /// Number of partitions read completely.
     finished: usize,
     items: Vec<(Key, Object)>,
@@ -194,6 +198,7 @@ impl ScanOp {
         let (partitions, cluster_tag) =
             (layout.partitions, layout.cursor_tag(request.op.bucket().unwrap_or_default()));
         let consistency = Demand::of_read(&request);
+        let expired = ExpiredKeys::of(cx.view, origin, &request);
         let (mut scan, conflicts) = if let Op::Conflicts { bucket, cursor, limit } = request.op {
             let (prefix, pattern) = (Bytes::new(), Bytes::new());
             (Scan { bucket, cursor, limit, prefix, pattern, values: true }, true)
@@ -242,6 +247,7 @@ impl ScanOp {
             window: WINDOW_MIN,
             density: 0,
             dead: 0,
+            expired,
             finished: 0,
             items: Vec::new(),
             bytes: 0,
@@ -407,6 +413,14 @@ impl ScanOp {
                 self.reached = key.token;
                 return true;
             }
+            if self.expired.ends_before(key.token) {
+                self.reached = key.token;
+                return true;
+            }
+            if self.expired.takes(&key, &object, unix_ms) {
+                self.dead += 1;
+                continue;
+            }
             if !lists_expired && object.entries.iter().any(|entry| entry.is_expired(unix_ms)) {
                 let mut shown = object.clone();
                 shown.hide_expired(unix_ms);
@@ -461,6 +475,7 @@ impl ScanOp {
             Some(_) | None => {
                 let mut items = std::mem::take(&mut self.items);
                 // Check expiry now rather than on arrival, since the page took time to collect.
+                items.retain(|(key, object)| !self.expired.takes(key, object, cx.now.unix_ms));
                 for (_, object) in items.iter_mut().filter(|_| !self.lists_expired()) {
                     object.hide_expired(cx.now.unix_ms);
                 }
@@ -475,7 +490,10 @@ impl ScanOp {
             }
         };
         // No durability dependency: every shard, this one too, sends only pages that are durable.
-        cx.finish(self.origin, reply)
+        let Self { origin, deadline, limit, cluster_tag, shows_siblings, .. } = *self;
+        let shape = PageShape { limit, cluster_tag, shows_siblings };
+        std::mem::take(&mut self.expired).reply(cx, origin, deadline, reply, shape);
+        None
     }
 
     fn page(&self, view: &ShardView, items: Vec<(Key, Object)>, next: Token) -> Reply {

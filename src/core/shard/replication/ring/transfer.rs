@@ -314,7 +314,7 @@ fn store_requests(
     refusals: Vec<Key>,
 ) {
     let Some(partitions) = cx.view.layout().map(|layout| layout.partitions) else { return };
-    let now = cx.now;
+    let now = cx.own_now;
     for (token, stamp) in stamps {
         let is_known =
             cx.partitions.owned(id).is_some_and(|owned| owned.clock().contains(stamp.dot));

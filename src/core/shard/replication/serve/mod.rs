@@ -233,7 +233,7 @@ pub(crate) fn absorb_in_order(
     }
     let is_news = stamp.is_some_and(|stamp| cx.requests.is_news(token, &stamp));
     if let Some(stamp) = stamp.filter(|_| is_news) {
-        cx.requests.insert(token, stamp, cx.now);
+        cx.requests.insert(token, stamp, cx.own_now);
     }
     let owned = cx.partitions.owned_mut(partition).expect("it was accepted as owned");
     owned.absorb(stored, item, is_news)

@@ -223,7 +223,7 @@ fn commit(
         (result, minted, key_events)
     };
     if let Some(stamp) = minted.stamp() {
-        cx.requests.insert(write.key.token, stamp, cx.now);
+        cx.requests.insert(write.key.token, stamp, cx.own_now);
     }
     let count = matches!(write.edit, Edit::Increment(_)).then(|| result.to_string().into());
     let of_chunks = extras.records.iter().filter_map(|record| record.dots.last().copied());

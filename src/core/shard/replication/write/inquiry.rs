@@ -91,7 +91,7 @@ impl Inquiry {
         let is_strict = is_majority && request.level == Consistency::Strict;
         let expires = request.op.expiry() != Expiry::Never && !planted(Bug::OverwrittenReturns);
         let may_be_repeated = || {
-            may_be_delayed(cx.now.unix_ms, *origin, request)
+            may_be_delayed(cx.own_now.unix_ms, *origin, request)
                 || request.attempt == Attempt::Again
                     && request.request_id.is_some_and(|id| !id.is_given())
         };

@@ -342,7 +342,7 @@ fn prepare(
         if expiry == Expiry::Never { Overwrite::None } else { Overwrite::of_plain_write(&key) };
     // A pre-read would have reported another attempt that was acknowledged.
     if !(has_read && cx.view.orders_writes(&key)) {
-        hlc = dated(hlc, cx.now.unix_ms, request, stored);
+        hlc = dated(hlc, cx.own_now.unix_ms, request, stored);
     }
     let (rid, attempt) = (request_id.mark(), request.attempt);
     let plain = Write::new(key, value, expiry, hlc);

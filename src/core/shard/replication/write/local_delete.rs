@@ -37,7 +37,7 @@ pub(super) fn goes_to_log(
         owned.clock().newest_log_actor().is_some()
             && (request.attempt == Attempt::Again
                 || may_be_done(cx, request, &routing.place)
-                || delayed_since(cx.now.unix_ms, request).is_some())
+                || delayed_since(cx.own_now.unix_ms, request).is_some())
     };
     if plan_at_leader(request, cx.view, found, cx.now.unix_ms, may_be_in_log) == Path::Plain {
         return false;
@@ -65,7 +65,7 @@ pub(super) fn seen(found: &Object, unix_ms: u64) -> Seen {
 /// does not run the delete, so the site does, unless that could remove a later write.
 pub(crate) fn on_reply(delete: LocalDelete, cx: &mut Context<'_>, reply: Reply) {
     let is_unknown = matches!(reply, Reply::Fault(Fault::OutcomeUnknown { .. }));
-    if is_unknown && !may_have_found_later_write(&delete, cx.now) {
+    if is_unknown && !may_have_found_later_write(&delete, cx.own_now) {
         fall_back(delete, cx);
     } else {
         cx.answer(delete.routing.origin, Seq(0), reply);

@@ -225,7 +225,7 @@ fn apply(cx: &mut Context<'_>, goal: Goal, write: Write, stored: Object, stored_
     let owned = owned.expect("a leader owns the partition");
     let minted = owned.mint(stored, write, cx.now.unix_ms);
     if let Some(stamp) = minted.stamp() {
-        cx.requests.insert(token, stamp, cx.now);
+        cx.requests.insert(token, stamp, cx.own_now);
     }
     let key_events =
         intent.map(|intent| intent.events(&minted, cx.now.unix_ms)).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! EXPIRE, PERSIST and GETEX: change the expiry of the current value.
 //!
 //! The leader first reads from the other replicas (`pre_read.rs`), then decides in one step from
-//! its own copy and clock. The value keeps its timestamp, so a concurrent write through another
+//! its own copy and time. The value keeps its timestamp, so a concurrent write through another
 //! leader wins. Concurrent changes of its expiry give it the same fingerprint, so they read as one
 //! value. Where possible, the new entry names its origin, so that it revives nothing
 //! (`causality/renewal.rs`).

@@ -168,6 +168,11 @@ impl Oracle {
             .collect()
     }
 
+    /// Stops expecting reads to show the writes so far, because they may expire.
+    pub(crate) fn forget_acknowledged(&mut self) {
+        self.acknowledged.clear();
+    }
+
     /// A read that began when `visible` was acknowledged showed `siblings`.
     pub(crate) fn check_read(
         &self,

@@ -72,7 +72,7 @@ impl<'a> Evaluation<'a> {
         let objects = &mut snapshot.objects;
         let basis = is_offer
             .then(|| objects.iter().map(|(key, object)| KeyBasis::new(key, object)).collect());
-        let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
+        let (recent, position) = (&replica.follower.recent, (head, env.cx.own_now.unix_ms));
         let results = RoundResults::new(&replica.results, recent, position);
         let ballot = replica.highest;
         env.page_cache

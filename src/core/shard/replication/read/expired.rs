@@ -1,0 +1,196 @@
+//! How a strict read or scan reports an expiry: only after the consensus log has deleted the value.
+//!
+//! Nodes agree on cluster time only to within a message, and it goes back if most clocks do. A
+//! value that was merely hidden could therefore be shown again. So the key is read once more
+//! through the log, whose leader judges it and deletes what has expired before it replies. That
+//! also orders the expiry with a concurrent `EXPIRE` or `PERSIST`: if one came first, the read
+//! shows the value.
+//!
+//! Each key costs this once, and the keys of one partition share an entry of its log.
+
+use crate::api::deadline::Deadline;
+use crate::api::{Fault, Op, Page, Read, Reply, Request, Variation};
+use crate::causality::{Object, PartitionClock};
+use crate::hash::{Key, Token};
+use crate::limits::{PAGE_KEYS_MAX, WRITE_TIMEOUT_MS};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::calls::log_requests::{Continuation, build_job, submit};
+use crate::shard::calls::{Context, Event, Next, Operation};
+use crate::shard::protocol::{Message, Origin, Seq};
+use crate::shard::view::ShardView;
+use crate::shard::view::plan::makes_expiry_durable;
+use crate::time::Mono;
+
+/// Marks a request that may report only an expiry that is durable.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DurableExpiry {
+    is_timeout_chosen: bool,
+}
+
+/// The expired keys that a page of a scan has passed. It stays empty unless the scan is strict.
+#[derive(Debug, Default)]
+pub(super) struct ExpiredKeys {
+    expiry: Option<DurableExpiry>,
+    keys: Vec<Key>,
+}
+
+/// What is needed to add a key to a finished page.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PageShape {
+    pub(super) limit: usize,
+    pub(super) cluster_tag: u64,
+    pub(super) shows_siblings: bool,
+}
+
+/// A page that waits for the logs of its expired keys.
+#[derive(Debug)]
+struct PageOp {
+    origin: Origin,
+    deadline: Deadline,
+    page: Page,
+    shape: PageShape,
+    /// The keys by request index, until they are answered.
+    keys: Vec<Option<Key>>,
+    missing: usize,
+}
+
+/// Whether an object has a value that is hidden at `unix_ms`, and would be shown before.
+#[inline]
+pub(super) fn has_expired(object: &Object, unix_ms: u64) -> bool {
+    object.entries.iter().any(|entry| entry.is_expired(unix_ms))
+}
+
+impl DurableExpiry {
+    #[inline]
+    pub(super) fn of(view: &ShardView, request: &Request) -> Option<Self> {
+        if planted(Bug::ExpiryNotDurable) || planted(Bug::ExpiredShown) {
+            return None;
+        }
+        let reports_expiry = !matches!(
+            request.variation,
+            Some(Variation::BeforeWrite | Variation::WithExpired | Variation::Versions)
+        );
+        (reports_expiry && makes_expiry_durable(view.layout()?, request))
+            .then_some(Self { is_timeout_chosen: request.is_timeout_chosen })
+    }
+
+    /// Has the log answer a read. `seen` is what the reader's session must remember so far.
+    #[cold]
+    pub(super) fn read(
+        self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        key: &Key,
+        deadline: Deadline,
+        seen: PartitionClock,
+    ) {
+        sometimes!("a strict read had the log delete an expired value");
+        let left_ms = self.extend(cx, deadline).left_ms(cx.now.mono);
+        match build_job(cx, origin, Request::new(Op::Get { key: key.clone() })) {
+            Ok((partition, job)) => {
+                let continuation = Continuation::Answer { origin, seen: Some(seen) };
+                submit(cx, (partition, left_ms), job, continuation);
+            }
+            Err(fault) => cx.fail(origin, fault),
+        }
+    }
+
+    /// The deadline of a request that has become a write. It may have to wait for an election.
+    fn extend(self, cx: &Context<'_>, deadline: Deadline) -> Deadline {
+        if self.is_timeout_chosen {
+            return deadline;
+        }
+        deadline.max(Deadline::after(cx.now.mono, cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS)))
+    }
+}
+
+impl ExpiredKeys {
+    /// The scan of a transaction must not wait for the log, where its own locks may be in the way.
+    pub(super) fn of(view: &ShardView, origin: Origin, request: &Request) -> Self {
+        let is_of_client = matches!((origin, &request.op), (Origin::Client(_), Op::Scan(_)));
+        let expiry = DurableExpiry::of(view, request).filter(|_| is_of_client);
+        Self { expiry, keys: Vec::new() }
+    }
+
+    /// Whether the log is to decide about a key, which is then left out of the page for now.
+    pub(super) fn takes(&mut self, key: &Key, object: &Object, unix_ms: u64) -> bool {
+        let takes = self.expiry.is_some() && has_expired(object, unix_ms);
+        self.keys.extend(takes.then(|| key.clone()));
+        takes
+    }
+
+    /// Whether the page must end before a token, so that its deletes take a bounded time.
+    pub(super) fn ends_before(&self, token: Token) -> bool {
+        self.keys.len() >= PAGE_KEYS_MAX
+            && self.keys.last().is_some_and(|last| last.token.block() != token.block())
+    }
+
+    /// Sends the reply of a scan, once the expired keys of its page are deleted.
+    pub(super) fn reply(
+        mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        deadline: Deadline,
+        reply: Reply,
+        shape: PageShape,
+    ) {
+        let Reply::Page(page) = reply else { return cx.answer(origin, Seq(0), reply) };
+        self.keys.retain(|key| page.next == Token(0) || key.token < page.next.block());
+        let Some(expiry) = self.expiry.filter(|_| !self.keys.is_empty()) else {
+            return cx.answer(origin, Seq(0), Reply::Page(page));
+        };
+        let (id, deadline) = (cx.operations.open(), expiry.extend(cx, deadline));
+        for (index, key) in self.keys.iter().enumerate() {
+            expiry.read(cx, cx.origin_of(id, index), key, deadline, PartitionClock::new());
+        }
+        let (missing, keys) = (self.keys.len(), self.keys.into_iter().map(Some).collect());
+        cx.wait(id, Some(Box::new(PageOp { origin, deadline, page, shape, keys, missing })));
+    }
+}
+
+impl Operation for PageOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        self.deadline.at()
+    }
+
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::ForwardReply { reply, .. }) if cx.view.is_me(by.from) => {
+                let Some(key) = self.keys.get_mut(by.request_index).and_then(Option::take) else {
+                    return Some(self);
+                };
+                let Reply::Read(read) = *reply else { return cx.finish(self.origin, *reply) };
+                if !read.siblings.is_empty() {
+                    self.add(key, read);
+                }
+                self.missing -= 1;
+                if self.missing > 0 {
+                    return Some(self);
+                }
+                cx.finish(self.origin, Reply::Page(self.page))
+            }
+            Event::Timer => cx.abort(self.origin, Fault::TimedOut),
+            Event::Answer(..) | Event::ViewChange | Event::RingChange => Some(self),
+        }
+    }
+}
+
+impl PageOp {
+    /// Lists a key that its leader has found alive. The page ends earlier if it gets too long.
+    fn add(&mut self, key: Key, read: Read) {
+        let (Page { items, next }, shape) = (&mut self.page, self.shape);
+        if *next != Token(0) && key.token >= next.block() {
+            return;
+        }
+        let read = shape.shows_siblings.then(|| Read::of(read.siblings, read.merge));
+        items.insert(items.partition_point(|(other, _)| *other < key), (key, read));
+        let block = |index: usize| items[index].0.token.block();
+        if let Some(end) = (shape.limit..items.len()).find(|&at| block(at) != block(at - 1)) {
+            *next = block(end).with_cluster_tag(shape.cluster_tag);
+            items.truncate(end);
+        }
+    }
+}
