@@ -6,7 +6,9 @@
 //! The longest waiter is served first, whichever node it uses. Waiting times are compared by the
 //! nodes' clocks, to the millisecond. A client loses its turn if the leader changes at that moment
 //! or its node takes over 100 ms to respond, so one that has gone delays the others once by 100 ms.
-//! A command that does not block, such as `LPOP`, can come first.
+//!
+//! At `strict`, the other commands on a key also wait for its woken clients, unless they cannot
+//! change what those get ([`Takes`]). At a weaker level a command such as `LPOP` can come first.
 //!
 //! * A wait survives a new leader or ring. After a lost wake-up, the client notices the write at
 //!   its next renewal.
@@ -16,7 +18,11 @@
 //! * A blocking command takes no request id. After an unknown outcome the element may have been
 //!   popped; `BLMOVE` and consumer groups lose nothing then.
 
-use super::commands::{self, Command};
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::commands::{self, Command, Group, Route};
 use super::eval::Keyspace;
 use super::eval::streams::reads::{ReadRequest, last_id};
 use super::{Arguments, Value, numbers};
@@ -37,6 +43,91 @@ pub(crate) enum Blocks {
     Stream,
 }
 
+/// The part of a key that a blocked client takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Takes {
+    Head,
+    Tail,
+    /// The next entries of a stream, for a consumer group.
+    Entries,
+    /// The lowest or highest members of a sorted set, which any write may change.
+    Members,
+}
+
+impl Takes {
+    pub(crate) const ALL: [Self; 4] = [Self::Head, Self::Tail, Self::Entries, Self::Members];
+
+    fn of(command: &Command, arguments: Arguments<'_>) -> Option<Self> {
+        let end = |index: usize| {
+            let is_left = index < arguments.len() && arguments.is(index, "left");
+            if is_left { Self::Head } else { Self::Tail }
+        };
+        Some(match command.name {
+            "xread" => return None,
+            "xreadgroup" => Self::Entries,
+            "blpop" => Self::Head,
+            "brpop" | "brpoplpush" => Self::Tail,
+            "blmove" => end(3),
+            "blmpop" => end(arguments.number::<usize>(2)?.saturating_add(3)),
+            _ => Self::Members,
+        })
+    }
+
+    /// Whether the client gets the same elements if this command runs before it. Producers would
+    /// otherwise add only one element in each round of the log while any worker is idle.
+    fn is_unaffected_by(self, command: &Command) -> bool {
+        matches!(
+            (self, command.name),
+            (Self::Head, "rpush" | "rpushx")
+                | (Self::Tail, "lpush" | "lpushx")
+                | (Self::Entries, "xadd" | "xack")
+        )
+    }
+
+    /// Whether a transaction that has this key must wait for such a client.
+    pub(crate) fn is_affected_by(self, transaction: &Transaction, token: Token) -> bool {
+        transaction.has_script
+            || commands_of(transaction).any(|(command, arguments)| {
+                !self.is_unaffected_by(command)
+                    && tokens_of(command, arguments).any(|named| named == token)
+            })
+    }
+}
+
+/// The blocked clients that one command of a run may wake and a later one would overtake. Unlike
+/// the commands of a MULTI block, those of a run must let such a client come between them.
+pub(crate) fn overtaken_by_run(transaction: &Transaction) -> Vec<(Token, Takes)> {
+    let (mut filled, mut overtaken) = (BTreeSet::new(), BTreeSet::new());
+    for (command, arguments) in commands_of(transaction).take_while(|_| transaction.is_run()) {
+        if !filled.is_empty() {
+            for token in tokens_of(command, arguments).filter(|token| filled.contains(token)) {
+                let affected = Takes::ALL.into_iter().filter(|it| !it.is_unaffected_by(command));
+                overtaken.extend(affected.map(|takes| (token, takes)));
+            }
+        }
+        if command.group == Group::Write && !matches!(command.route, Route::Shortcut(_)) {
+            filled.extend(tokens_of(command, arguments));
+        }
+    }
+    overtaken.into_iter().collect()
+}
+
+fn commands_of(
+    transaction: &Transaction,
+) -> impl Iterator<Item = (&'static Command, Arguments<'_>)> {
+    transaction.statements.iter().filter_map(|statement| {
+        let arguments = Arguments::of(statement, transaction.bucket);
+        Some((commands::find(arguments.at(0))?, arguments))
+    })
+}
+
+fn tokens_of<'a>(
+    command: &Command,
+    arguments: Arguments<'a>,
+) -> impl Iterator<Item = Token> + use<'a> {
+    command.key_indexes(arguments).filter_map(move |index| Some(arguments.key(index).ok()?.token))
+}
+
 /// What a blocking command waits for.
 #[derive(Debug)]
 pub(crate) struct Awaited {
@@ -46,6 +137,7 @@ pub(crate) struct Awaited {
     pub(crate) is_reader: bool,
     /// Whether it keeps its turn among woken clients. XREAD competes with nobody.
     pub(crate) is_ordered: bool,
+    pub(crate) takes: Option<Takes>,
 }
 
 impl Awaited {
@@ -59,7 +151,8 @@ impl Awaited {
             tokens.truncate(1);
         }
         let is_reader = command.blocks == Some(Blocks::Stream);
-        Ok(Self { tokens, is_reader, is_ordered: command.name != "xread" })
+        let takes = Takes::of(command, arguments);
+        Ok(Self { tokens, is_reader, is_ordered: command.name != "xread", takes })
     }
 }
 

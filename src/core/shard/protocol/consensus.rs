@@ -16,6 +16,7 @@ use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Actor, Dot, Dots, NodeId, Object, PartitionClock, RoundId, VersionVector};
 use crate::hash::{Fingerprint, HashedKey, Key, PartitionId, Token};
 use crate::redis::Arguments;
+use crate::redis::blocking::Takes;
 
 /// A Paxos ballot. Ballots are ordered field by field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -226,6 +227,8 @@ pub(crate) struct Registration {
     pub(crate) is_reader: bool,
     /// Whether the client is served in the order of `since` when several clients are woken.
     pub(crate) is_ordered: bool,
+    /// Set if the commands that do not block must wait for the client too, once it is woken.
+    pub(crate) takes: Option<Takes>,
     /// A hash of the name of the client's consumer group. The leader takes the name from the
     /// command.
     #[serde(skip)]

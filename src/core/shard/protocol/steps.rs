@@ -14,6 +14,7 @@ pub(crate) use crate::api::internal::{
 };
 use crate::causality::Actor;
 use crate::hash::{Key, PartitionId, Token};
+use crate::redis::blocking::Takes;
 use crate::redis::notifications::KeyEvent;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +30,9 @@ pub(crate) struct Step {
     pub(crate) results: Vec<MemberResult>,
     /// A blocked client. A read waits for its turn, and a successful validation registers it.
     pub(crate) registration: Option<Registration>,
+    /// A read is refused if one of these clients is blocked, because the transaction is a run that
+    /// would overtake it.
+    pub(crate) overtaken: Vec<(Token, Takes)>,
     /// How long others wait for the coordinator's next step, in milliseconds.
     pub(crate) patience_ms: u32,
     pub(crate) action: Action,
@@ -123,6 +127,7 @@ impl Step {
             request: None,
             results: Vec::new(),
             registration: None,
+            overtaken: Vec::new(),
             patience_ms: 0,
             action,
         }

@@ -2,6 +2,7 @@
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test names what it is about, and no more")]
 
+mod blocked_clients;
 mod buckets;
 mod bulk_repair;
 mod collector;
@@ -17,6 +18,7 @@ mod left_behind;
 mod levels;
 mod lost_disks;
 mod plan;
+mod redis;
 mod resends;
 mod retirement;
 mod ring;

@@ -68,6 +68,11 @@ impl Demand {
             && matches!(self.level, Consistency::Sloppy | Consistency::Quorum | Consistency::Strict)
     }
 
+    /// Whether blocked clients and published messages keep the order of one Redis server.
+    pub(crate) fn keeps_redis_order(self) -> bool {
+        matches!(self.level, Consistency::Strict | Consistency::All)
+    }
+
     /// Whether fallback nodes may store hints in place of replicas.
     pub(crate) fn allows_hints(self) -> bool {
         self.level == Consistency::Sloppy

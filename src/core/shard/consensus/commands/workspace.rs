@@ -112,7 +112,7 @@ pub(crate) struct Workspace {
     /// The round that values name (`causality/rounds.rs`).
     pub(crate) round: Option<RoundIds>,
     pub(crate) deletions: Deletions,
-    /// The keys that this round has locked.
+    /// The keys that this round has locked, or for which it has woken a blocked client.
     pub(crate) locked: Vec<Token>,
     /// Whether plain writes may have passed what the round has read.
     pub(crate) is_unguarded: bool,

@@ -55,6 +55,12 @@ impl Reservations {
         self.by_age.contains_key(&age)
     }
 
+    /// Whether a blocked client may hold keys. Across partitions, its age has only the same time.
+    pub(crate) fn has_client(&self, since: Arrival) -> bool {
+        let ages = Arrival { serial: 0, ..since }..=Arrival { serial: u64::MAX, ..since };
+        self.by_age.range(ages).next().is_some()
+    }
+
     /// A place just behind the first transaction in line for each of these keys. A command takes
     /// only one round, and its timeout would not outlast a long line.
     pub(crate) fn age_for_command(&mut self, tokens: impl Iterator<Item = Token>) -> Arrival {

@@ -84,7 +84,7 @@ impl Leader {
             && is_alone(env)
             && self.is_idle()
             && !self.proposer.may_need_rollback()
-            && self.requests.blocked.is_empty()
+            && self.requests.blocked.is_idle()
             && (replica.highest, env.quorums.lowest_epoch()) == (ballot, ballot.epoch)
             && replica.may_lead(env)
             && env.has_applied(head.last)

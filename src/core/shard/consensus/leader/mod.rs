@@ -19,6 +19,7 @@ mod handoff;
 pub(super) mod invariants;
 mod offer;
 mod proposer;
+mod pushes;
 mod replies;
 mod requests;
 mod rollback;
@@ -43,6 +44,7 @@ use former::FormerReplicas;
 use handoff::{Handoff, Workload};
 use offer::OfferPolicy;
 use proposer::{Activity, Proposer, Recovery};
+use pushes::Pushes;
 use replies::{Answers, Replies, answer_all};
 use requests::Requests;
 pub(super) use requests::{BUSY_MS, Caller, Waiter};
@@ -59,6 +61,7 @@ pub(super) struct Leader {
     offer_policy: OfferPolicy,
     deletions: Deletions,
     replies: Replies,
+    pushes: Pushes,
     pub(super) former_replicas: FormerReplicas,
     handoff: Handoff,
     /// Numbers the guards of its rounds.
@@ -80,6 +83,7 @@ impl Leader {
             offer_policy: OfferPolicy::default(),
             deletions: Deletions::default(),
             replies: Replies::default(),
+            pushes: Pushes::default(),
             former_replicas: FormerReplicas::default(),
             handoff: Handoff::default(),
             guards: 0,
@@ -114,7 +118,11 @@ impl Leader {
             self.former_replicas.ask(env);
         }
         if !self.replies.is_empty() {
-            self.replies.release(env, &self.proposer.term, &self.former_replicas);
+            self.replies.release(env, &self.proposer.term, &self.former_replicas, &mut self.pushes);
+        }
+        if !self.pushes.is_empty() {
+            let last = self.newest_entry().map(|entry| entry.head.last);
+            self.pushes.release(env, &self.requests, last);
         }
         if !self.requests.blocked.is_idle() {
             self.requests.wake_clients(env);
@@ -131,7 +139,8 @@ impl Leader {
             self.next_sweep.plus_ms(slack_ms)
         });
         let broadcast = self.proposer.deadline(has_primary);
-        earliest([sweep, broadcast, self.requests.blocked.deadline()])
+        let blocked = &self.requests.blocked;
+        earliest([sweep, broadcast, blocked.deadline(), self.pushes.deadline(blocked.turn_ms())])
     }
 
     pub(super) fn submit(&mut self, env: &mut Env<'_, '_>, waiter: Waiter) {
@@ -232,6 +241,7 @@ impl Leader {
 
     /// Steps down, and tells every caller what is known about its request.
     pub(super) fn resign(mut self, env: &mut Env<'_, '_>, next: Option<NodeId>) {
+        std::mem::take(&mut self.pushes).send_all(env);
         self.requests.blocked.wake_all();
         self.requests.wake_clients(env);
         answer_all(env, self.into_answers(next));
@@ -242,6 +252,7 @@ impl Leader {
         self.reset_round();
         let mut answers = self.replies.abandon(next, |_| true);
         answers.extend(self.requests.queued().map(|waiter| (waiter.caller, Done::Elsewhere(next))));
+        answers.extend(self.pushes.into_answers());
         answers
     }
 
@@ -283,7 +294,10 @@ impl Leader {
     }
 
     fn has_requests(&self) -> bool {
-        self.requests.len() > 0 || self.round.is_reading() || !self.replies.is_empty()
+        self.requests.len() > 0
+            || self.round.is_reading()
+            || !self.replies.is_empty()
+            || !self.pushes.is_empty()
     }
 
     /// Steps down if the leader was outbid, may no longer lead, or makes no progress.

@@ -9,7 +9,8 @@
 
 use super::former::FormerReplicas;
 use super::proposer::{Proposer, Term};
-use super::requests::{Caller, Waiter};
+use super::pushes::Pushes;
+use super::requests::{Caller, Turn, Waiter};
 use crate::api::Reply;
 use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, planted};
@@ -52,6 +53,8 @@ pub(super) struct PendingReply {
     /// Whether the request is a prepare whose keys are yet to be checked under their lock
     /// (`intents/`).
     pub(super) needs_recheck: bool,
+    /// The blocked clients that must be served before the reply is sent (`pushes.rs`).
+    pub(super) woken: Vec<Turn>,
 }
 
 pub(super) type Answers = Vec<(Caller, Done)>;
@@ -164,7 +167,13 @@ impl Replies {
     }
 
     /// Sends the replies that have become safe.
-    pub(super) fn release(&mut self, env: &mut Env<'_, '_>, term: &Term, former: &FormerReplicas) {
+    pub(super) fn release(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        term: &Term,
+        former: &FormerReplicas,
+        pushes: &mut Pushes,
+    ) {
         for round in &mut self.0 {
             if planted(Bug::LogBallotNotConfirmed) {
                 round.is_safe |= round.entry.is_none() && !round.is_offered;
@@ -202,7 +211,7 @@ impl Replies {
                     may_reply = true;
                 }
                 if may_reply {
-                    pending.send(env, copies, Seq(0));
+                    pushes.reply(env, pending, copies, Seq(0));
                 } else {
                     round.pending.push(pending);
                 }
@@ -239,6 +248,7 @@ impl PendingReply {
             key_events,
             job: None,
             needs_recheck: false,
+            woken: Vec::new(),
         }
     }
 

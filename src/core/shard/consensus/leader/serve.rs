@@ -297,7 +297,7 @@ impl Leader {
         // A lone replica's entry is decided only once it is durable.
         let depends_on = if env.quorums.is_single() { env.owned().newest() } else { Seq(0) };
         for reply in pending {
-            reply.send(env, 1, depends_on);
+            self.pushes.reply(env, reply, 1, depends_on);
         }
     }
 

@@ -22,6 +22,7 @@ use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Operatio
 use crate::shard::features::SpanningOp;
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::{Message, Origin, Ticket};
+use crate::shard::view::Demand;
 use crate::shard::view::plan::{AttemptPath, plan_attempt};
 use crate::time::Mono;
 
@@ -142,7 +143,7 @@ impl BlockingOp {
         self: Box<Self>,
         cx: &mut Context<'_>,
         transaction: Transaction,
-        Awaited { tokens, is_reader, is_ordered }: Awaited,
+        Awaited { tokens, is_reader, is_ordered, takes }: Awaited,
     ) -> Next<Self> {
         let now = cx.now.mono;
         let origin = cx.origin_of(self.id, ATTEMPT);
@@ -154,6 +155,7 @@ impl BlockingOp {
             tokens,
             is_reader,
             is_ordered,
+            takes: takes.filter(|_| Demand::of_write(&self.request).keeps_redis_order()),
             group: None,
         };
         let path = plan_attempt(&transaction, cx.view);

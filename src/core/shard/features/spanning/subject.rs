@@ -4,8 +4,9 @@ use super::group::Group;
 use crate::api::size::Size;
 use crate::api::transaction::Transaction;
 use crate::api::{Attempt, Command, Condition, Op, Request};
-use crate::hash::{BucketId, Key, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{GROUP_KEYS_MAX, RUN_BYTES_MAX};
+use crate::redis::blocking::{Takes, overtaken_by_run};
 use crate::redis::transaction::{blindly_set_keys, first_named_key};
 use crate::shard::calls::Context;
 use crate::shard::consensus::request_name;
@@ -24,6 +25,8 @@ pub(super) struct Subject {
     /// What the transaction needs of its keys.
     pub(super) wanted: Wanted,
     pub(super) registration: Option<Registration>,
+    /// The blocked clients that it would overtake as a run, in ascending order.
+    pub(super) overtaken: Vec<(Token, Takes)>,
     /// The keys that the transaction replaces without looking at them.
     pub(super) overwritten: Vec<Key>,
     /// The transactions that run in place of the command, which then only has their keys.
@@ -65,8 +68,14 @@ impl Subject {
             Wanted::Nothing
         };
         let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
+        let overtaken = if let Command::Transaction(transaction) = &command {
+            overtaken_by_run(transaction)
+        } else {
+            Vec::new()
+        };
         Self {
             command,
+            overtaken,
             partitions,
             first,
             name,
@@ -123,6 +132,10 @@ impl Subject {
             .filter_map(|key| all.binary_search_by(|(watched, _)| watched.cmp(key)).ok());
         let watched = indexes.map(|index| all[index].clone()).collect();
         let mut step = Step { keys, watched, ..Step::new(id, action) };
+        if !self.overtaken.is_empty() && matches!(step.action, Action::Read { .. }) {
+            let all = step.keys.iter().flat_map(|key| Takes::ALL.map(|takes| (key.token, takes)));
+            step.overtaken = all.filter(|it| self.overtaken.binary_search(it).is_ok()).collect();
+        }
         if let (Some(group), Some(key)) = (&self.group, step.keys.first()) {
             group.complete(key.token.partition(self.partitions), &mut step);
         }

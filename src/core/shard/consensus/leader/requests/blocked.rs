@@ -8,6 +8,9 @@
 //! while a client that has waited longer for one of its keys is in line, and then runs behind it.
 //! A woken client loses its place unless its command arrives within [`TURN_MS`], so nobody waits
 //! long for one that has gone.
+//!
+//! A client at `strict` holds back the commands that do not block too, if they could change what it
+//! [`Takes`]. Later commands on the key queue behind those, so that none of them starves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +19,7 @@ use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::limits::{BLOCKED_KEYS_MAX, BLOCKED_RENEWAL_MS};
 use crate::planted::{Bug, planted};
+use crate::redis::blocking::Takes;
 use crate::shard::protocol::CallId;
 use crate::shard::protocol::consensus::Registration;
 use crate::time::Mono;
@@ -31,7 +35,7 @@ const TURN_MS: u64 = 100;
 /// command replaces its registration.
 type Place = (Token, Role, Arrival, NodeId);
 /// A place in the line of a key.
-type Turn = (Token, Arrival, NodeId);
+pub(crate) type Turn = (Token, Arrival, NodeId);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
@@ -48,13 +52,16 @@ struct Sleeper {
     /// The end of the blocked client's lease.
     until: Mono,
     is_ordered: bool,
+    takes: Option<Takes>,
 }
 
 /// The clients that were woken or are held back, each with the time when it loses its place.
 #[derive(Debug, Default)]
 struct Line {
-    ends: BTreeMap<Turn, Mono>,
+    ends: BTreeMap<Turn, (Mono, Option<Takes>)>,
     by_end: BTreeSet<(Mono, Turn)>,
+    /// How many of the clients take each part of a key.
+    takers: BTreeMap<(Token, Takes), usize>,
 }
 
 #[derive(Debug, Default)]
@@ -68,6 +75,8 @@ pub(crate) struct BlockedClients {
     next_sweep: Mono,
     /// The wake-ups that are still to be sent.
     woken: Vec<(NodeId, CallId)>,
+    /// Of the clients at `strict` that the current request has woken, the last for each key.
+    pub(crate) just_woken: Vec<Turn>,
 }
 
 impl BlockedClients {
@@ -86,9 +95,9 @@ impl BlockedClients {
 
     /// Registers a client of `node` that has just found nothing.
     pub(crate) fn register(&mut self, node: NodeId, registration: &Registration, now: Mono) {
-        let Registration { call, since, is_ordered, .. } = *registration;
-        let sleeper =
-            Sleeper { call, until: now.plus_ms(registration.lease_ms.into()), is_ordered };
+        let Registration { call, since, is_ordered, takes, .. } = *registration;
+        let until = now.plus_ms(registration.lease_ms.into());
+        let sleeper = Sleeper { call, until, is_ordered, takes };
         for &token in &registration.tokens {
             if let Some(group) = registration.group {
                 self.unclaimed.remove(&(token, Role::Consumer(group)));
@@ -105,7 +114,7 @@ impl BlockedClients {
         for &token in &registration.tokens {
             let turn = (token, registration.since, node);
             if self.line.ends.contains_key(&turn) {
-                self.line.set(turn, Some(deadline));
+                self.line.set(turn, Some((deadline, registration.takes)));
             }
         }
     }
@@ -140,9 +149,32 @@ impl BlockedClients {
     ) {
         if registration.is_ordered {
             for &token in &registration.tokens {
-                self.line.set((token, registration.since, node), end);
+                let place = end.map(|end| (end, registration.takes));
+                self.line.set((token, registration.since, node), place);
             }
         }
+    }
+
+    /// What the clients in line take from a key, as far as other commands must wait for them.
+    pub(crate) fn takers(&self, token: Token) -> impl Iterator<Item = Takes> {
+        let all = (token, Takes::Head)..=(token, Takes::Members);
+        self.line.takers.range(all).map(|(&(_, takes), _)| takes)
+    }
+
+    pub(super) fn is_in_line(&self, turn: &Turn) -> bool {
+        self.line.ends.contains_key(turn)
+    }
+
+    /// Whether the client that a write would wake first takes this part of a key.
+    pub(crate) fn is_awaited(&self, (token, takes): (Token, Takes), now: Mono) -> bool {
+        let first = (token, Role::Consumer(0), Arrival::FIRST, NodeId([0; 16]));
+        let mut all = self.registrations.range(first..).take_while(|(place, _)| place.0 == token);
+        all.find(|(_, sleeper)| sleeper.until > now).is_some_and(|(_, it)| it.takes == Some(takes))
+    }
+
+    /// How long a woken client keeps its place, in milliseconds.
+    pub(crate) fn turn_ms(&self) -> u64 {
+        TURN_MS + self.round_trip_ms
     }
 
     /// Wakes a client of `node` that is not registered.
@@ -189,6 +221,7 @@ impl BlockedClients {
         for (to, (_, count)) in due {
             self.wake_for(to, count, now);
         }
+        self.just_woken.clear();
         if now >= self.next_sweep {
             self.next_sweep = now.plus_ms(BLOCKED_RENEWAL_MS.into());
             self.registrations.retain(|_, sleeper| sleeper.until > now);
@@ -219,7 +252,7 @@ impl BlockedClients {
     fn wake(&mut self, token: Token, role: Role, count: usize, now: Mono) -> usize {
         let places = (token, role, Arrival::FIRST, NodeId([0; 16]))
             ..=(token, role, Arrival::LAST, NodeId([u8::MAX; 16]));
-        let before = self.woken.len();
+        let (before, end, mut last) = (self.woken.len(), now.plus_ms(self.turn_ms()), None);
         let live = self
             .registrations
             .extract_if(places, |_, _| true)
@@ -227,23 +260,32 @@ impl BlockedClients {
         for ((.., since, node), sleeper) in live.take(count) {
             self.woken.push((node, sleeper.call));
             if sleeper.is_ordered {
-                self.line
-                    .set((token, since, node), Some(now.plus_ms(TURN_MS + self.round_trip_ms)));
+                self.line.set((token, since, node), Some((end, sleeper.takes)));
+                last = sleeper.takes.map(|_| (token, since, node)).or(last);
             }
         }
+        self.just_woken.extend(last);
         self.woken.len() - before
     }
 }
 
 impl Line {
     /// Keeps a place until `end`, or gives it up.
-    fn set(&mut self, turn: Turn, end: Option<Mono>) {
-        if let Some(before) = self.ends.remove(&turn) {
-            self.by_end.remove(&(before, turn));
+    fn set(&mut self, turn: Turn, place: Option<(Mono, Option<Takes>)>) {
+        if let Some((end, takes)) = self.ends.remove(&turn) {
+            self.by_end.remove(&(end, turn));
+            if let Some(part) = takes.map(|takes| (turn.0, takes))
+                && let Some(count @ 2..) = self.takers.remove(&part)
+            {
+                self.takers.insert(part, count - 1);
+            }
         }
-        if let Some(end) = end {
-            self.ends.insert(turn, end);
+        if let Some((end, takes)) = place {
+            self.ends.insert(turn, (end, takes));
             self.by_end.insert((end, turn));
+            if let Some(takes) = takes {
+                *self.takers.entry((turn.0, takes)).or_default() += 1;
+            }
         }
     }
 }
@@ -287,6 +329,7 @@ mod tests {
             tokens,
             is_reader: false,
             is_ordered: true,
+            takes: Some(Takes::Head),
             group: None,
         }
     }

@@ -1,5 +1,5 @@
 //! The requests that wait for a round. Each is queued, waits for pages (`cold.rs`) or for keys
-//! (`contended.rs`), or is held behind a client that has been blocked for longer (`blocked.rs`).
+//! (`contended.rs`), or is held behind a blocked client that was woken (`blocked.rs`).
 
 mod blocked;
 mod cold;
@@ -7,12 +7,13 @@ mod contended;
 mod large_scripts;
 mod lateness;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::proposer::Term;
 use crate::api::deadline::Deadline;
 use crate::api::{Command, InternalReply, Reply};
 use crate::causality::NodeId;
+use crate::hash::Token;
 use crate::limits::{
     LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX,
 };
@@ -26,7 +27,7 @@ use crate::shard::protocol::consensus::{Body, Done, Job, Registration, Task};
 use crate::shard::protocol::steps::{Action, Step};
 use crate::shard::protocol::{CallId, Message, Seq, overloaded};
 use crate::time::Mono;
-pub(super) use blocked::BlockedClients;
+pub(super) use blocked::{BlockedClients, Turn};
 use cold::ColdRequests;
 use contended::Contended;
 pub(crate) use large_scripts::BUSY_MS;
@@ -39,8 +40,10 @@ pub(super) struct Requests {
     cold: ColdRequests,
     contended: Contended,
     pub(super) intents: Intents,
-    /// Blocking commands that wait for their turn.
+    /// Commands that wait for their turn.
     held: Vec<Waiter>,
+    /// The keys for which one of them waits that does not block.
+    held_keys: BTreeSet<Token>,
     pub(super) blocked: BlockedClients,
     pub(super) large_scripts: LargeScripts,
     /// When the last request arrived, or a rollback last made progress.
@@ -147,25 +150,75 @@ impl Requests {
         });
     }
 
-    /// Keeps a request that is out of turn.
-    pub(super) fn hold(&mut self, waiter: Waiter) {
-        sometimes!("a blocking command waited for its turn");
+    /// Returns the request if it may run now, and otherwise holds it until its turn.
+    #[inline]
+    pub(super) fn take_turn(&mut self, waiter: Waiter, now: Mono) -> Option<Waiter> {
+        if waiter.caller.deadline.has_passed(now) {
+            // It is not held, so that it is refused at once.
+            return Some(waiter);
+        }
+        let may_run = match waiter.blocked_client() {
+            Some((node, client)) => {
+                self.blocked.takes_turn(node, client, waiter.caller.deadline.at())
+            }
+            None => self.blocked.is_idle() && self.held.is_empty() || self.may_pass(&waiter),
+        };
+        if may_run {
+            return Some(waiter);
+        }
+        sometimes!("a blocking command waited for its turn", waiter.blocked_client().is_some());
         self.held.push(waiter);
+        None
     }
 
-    /// Puts the requests whose turn has come at the front of the queue, the oldest first.
+    /// Whether a request that does not block may run before the woken clients. If not, it closes
+    /// their keys to later requests.
+    fn may_pass(&mut self, waiter: &Waiter) -> bool {
+        let task = &waiter.job.task;
+        // A transaction across partitions waits at its first step. A snapshot never does.
+        let begins_command = match (task.step(), task.command()) {
+            (Some(step), _) => matches!(step.action, Action::Read { .. }),
+            (None, command) => command.is_some_and(|it| !matches!(it, Command::Snapshot(_))),
+        };
+        let must_wait = |&token: &Token| {
+            self.held_keys.contains(&token)
+                || self.blocked.takers(token).any(|takes| {
+                    let Some(Command::Transaction(own)) = task.command() else { return true };
+                    takes.is_affected_by(own, token)
+                })
+        };
+        let tokens = task.keys().map(|key| key.token).filter(|_| begins_command);
+        let awaited: Vec<Token> = tokens.filter(must_wait).collect();
+        self.held_keys.extend(&awaited);
+        awaited.is_empty()
+    }
+
+    /// Puts the requests whose turn has come at the front of the queue: first the blocked clients,
+    /// by age, and then the others in their order.
     pub(super) fn release_held(&mut self, now: Mono, has_round: bool) {
         self.blocked.end_turns(now);
         // The requests of a round that has begun would overtake the released ones.
         if self.held.is_empty() || has_round {
             return;
         }
-        self.held.order_by_key(|waiter| {
-            waiter.blocked_client().map(|(node, client)| (client.since, node))
+        let mut held = std::mem::take(&mut self.held);
+        held.order_by_key(|waiter| {
+            let age = waiter.blocked_client().map(|(node, client)| (client.since, node));
+            (age.is_none(), age)
         });
-        let released =
-            self.held.extract_if(.., |waiter| waiter.takes_turn(&mut self.blocked, now)).collect();
+        self.held_keys.clear();
+        let released: Vec<Waiter> =
+            held.into_iter().filter_map(|waiter| self.take_turn(waiter, now)).collect();
+        // They are in line until they run.
+        for waiter in &released {
+            waiter.set_turn(&mut self.blocked, Some(waiter.caller.deadline.at()));
+        }
         self.requeue(released);
+    }
+
+    /// Whether a woken client has yet to run its command.
+    pub(super) fn is_unserved(&self, turn: &Turn) -> bool {
+        self.blocked.is_in_line(turn) || self.intents.reservations.has_client(turn.1)
     }
 
     /// Tells the coordinators of woken clients. Their commands queue behind the write that woke
@@ -202,6 +255,7 @@ impl Requests {
     pub(super) fn forget_pages(&mut self) {
         let mut aside = std::mem::take(&mut self.cold).waiters;
         aside.append(&mut self.held);
+        self.held_keys.clear();
         aside.append(&mut self.contended.waiters);
         self.requeue(aside);
         self.queue.iter_mut().for_each(|waiter| waiter.pages = ColdPages::default());
@@ -269,15 +323,6 @@ impl Waiter {
         }
         let Task::RunOrRegister(_, registration) = &self.job.task else { return None };
         Some((self.caller.node, registration))
-    }
-
-    /// A request whose time is up is not held, so that it is refused at once.
-    pub(super) fn takes_turn(&self, blocked: &mut BlockedClients, now: Mono) -> bool {
-        let deadline = self.caller.deadline;
-        deadline.has_passed(now)
-            || self
-                .blocked_client()
-                .is_none_or(|(node, client)| blocked.takes_turn(node, client, deadline.at()))
     }
 
     /// Keeps a blocked client's place in line until `end`, or gives the place up.

@@ -15,6 +15,7 @@ use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
 use crate::ordering::SmallMap;
 use crate::planted::{Bug, planted};
+use crate::redis::blocking::overtaken_by_run;
 use crate::redis::eval::{BulkBudget, Environment, Stop};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::{add_missing_keys, blindly_set_keys, count_blind_sets};
@@ -34,6 +35,7 @@ use crate::shard::protocol::consensus::{
 };
 use crate::shard::protocol::steps::{Action, Step, StepReply};
 use crate::shard::view::ShardView;
+use crate::time::Mono;
 
 /// The steps that a script is charged for each further round, which bounds their number.
 const ROUND_STEPS: u64 = 10_000;
@@ -156,7 +158,7 @@ impl<'a> Evaluation<'a> {
             ids.begin_command(job.task.keys());
         }
         let listing = self.listing.take();
-        if let Some(reply) = self.known_reply(env, caller.node, job, corrupt, blocked) {
+        if let Some(reply) = self.known_reply(env, caller.node, job, corrupt, blocked)? {
             return Ok(Some(reply));
         }
         let (command, registration) = match &mut job.task {
@@ -183,7 +185,7 @@ impl<'a> Evaluation<'a> {
         let mut reply = if let Command::Transaction(transaction) = command {
             transaction.listing = listing.filter(|listing| listing.bucket == transaction.bucket);
             transaction.wait = registration.map(|_| Wait::default());
-            match self.run_transaction(env, transaction, environment, pages, intents) {
+            match self.run_transaction(env, transaction, environment, pages, (intents, blocked)) {
                 Some(reply) if !defers_result(&reply, job.id) => reply,
                 unfinished => return Ok(unfinished),
             }
@@ -261,17 +263,21 @@ impl<'a> Evaluation<'a> {
     }
 
     fn wake_for_writes<'k>(
-        &self,
+        &mut self,
         env: &Env<'_, '_>,
         keys: impl Iterator<Item = &'k Key>,
         blocked: &mut BlockedClients,
     ) {
-        for key in keys.filter(|key| self.workspace.is_written(key)) {
-            blocked.on_write(key.token, self.workspace.poppable(key), env.now());
+        for key in keys {
+            if self.workspace.is_written(key) {
+                blocked.on_write(key.token, self.workspace.poppable(key), env.now());
+                // A script that has not declared the key must wait for its turn too.
+                self.workspace.locked.extend(blocked.takers(key.token).next().map(|_| key.token));
+            }
         }
     }
 
-    /// The reply to a request from `node` that need not be evaluated.
+    /// The reply to a request from `node` that need not be evaluated, or why it may not be.
     fn known_reply(
         &self,
         env: &Env<'_, '_>,
@@ -279,20 +285,23 @@ impl<'a> Evaluation<'a> {
         job: &Job,
         corrupt: &BTreeSet<Key>,
         blocked: &mut BlockedClients,
-    ) -> Option<Reply> {
+    ) -> Result<Option<Reply>, Fault> {
         let mut recorded = self.results.replay(job);
         if planted(Bug::LogResultForgotten) {
             recorded = None;
         }
         if let Some(reply) = recorded {
             wake_if_blocked(blocked, node, &job.task, &reply);
-            return Some(reply);
+            return Ok(Some(reply));
         }
         if self.deletes_nothing(env, job, corrupt) {
             sometimes!("a delete of an absent key was only a read");
-            return Some(absent::REPLY);
+            return Ok(Some(absent::REPLY));
         }
-        None
+        if !blocked.is_empty() && overtakes_blocked_client(&job.task, blocked, env.now()) {
+            return Err(Rerun::RunTooLong.into_fault());
+        }
+        Ok(None)
     }
 
     /// Whether a request is a delete that is only a read (`absent.rs`).
@@ -353,7 +362,7 @@ impl<'a> Evaluation<'a> {
         transaction: &mut Transaction,
         environment: &mut Option<Environment>,
         pages: &mut ColdPages,
-        intents: &Intents,
+        (intents, blocked): (&Intents, &BlockedClients),
     ) -> Option<Reply> {
         let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
         self.note_sets(view, transaction);
@@ -370,7 +379,8 @@ impl<'a> Evaluation<'a> {
         let read_late = &mut |key: &Key| {
             let may_read = key.token.partition(quorums.partitions) == partition
                 && self.late_bytes <= Some(LOG_SLOT_BYTES)
-                && (intents.is_idle() || !intents.is_taken(key.token));
+                && (intents.is_idle() || !intents.is_taken(key.token))
+                && blocked.takers(key.token).next().is_none();
             if planted(Bug::ScriptKeyNotRead) && may_read {
                 return Some(Object::default());
             }
@@ -550,6 +560,16 @@ fn wake_if_blocked(blocked: &mut BlockedClients, node: NodeId, task: &Task, repl
     {
         blocked.wake_now(node, registration);
     }
+}
+
+/// Whether a task is a run of pipelined commands that must be split, so that a blocked client is
+/// served between them.
+fn overtakes_blocked_client(task: &Task, blocked: &BlockedClients, now: Mono) -> bool {
+    let is_any_awaited = |parts: &[_]| parts.iter().any(|&part| blocked.is_awaited(part, now));
+    if let Some(Command::Transaction(transaction)) = task.command() {
+        return is_any_awaited(&overtaken_by_run(transaction));
+    }
+    task.step().is_some_and(|step| is_any_awaited(&step.overtaken))
 }
 
 /// Whether the result of a client's id will be that of a run across partitions.

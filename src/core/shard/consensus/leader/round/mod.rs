@@ -206,12 +206,9 @@ impl Round {
             evaluation.keep_to_declared_keys();
         }
         while evaluation.takes_more()
-            && let Some(mut waiter) = waiters.next()
+            && let Some(waiter) = waiters.next()
         {
-            if !waiter.takes_turn(&mut requests.blocked, env.now()) {
-                requests.hold(waiter);
-                continue;
-            }
+            let Some(mut waiter) = requests.take_turn(waiter, env.now()) else { continue };
             if requests.is_contended(&waiter) {
                 requests.await_keys(env, waiter);
                 continue;
@@ -225,6 +222,9 @@ impl Round {
             } else {
                 evaluation.run(env, &mut waiter, &self.corrupt, requests)
             };
+            let mut woken = std::mem::take(&mut requests.blocked.just_woken);
+            // Only a push waits for them. A step may hold locks that they need.
+            woken.retain(|_| matches!(waiter.job.task, Task::Run(_)));
             if matches!(result, Ok(None)) {
                 requests.large_scripts.prolong(env, &mut waiter, term.ballot);
             } else {
@@ -249,7 +249,7 @@ impl Round {
                         step.is_some_and(|step| requests.intents.needs_recheck(env, step));
                     let job =
                         (needs_recheck || matches!(check, Check::Offer)).then_some(waiter.job);
-                    pending.push(PendingReply { job, needs_recheck, ..reply });
+                    pending.push(PendingReply { job, needs_recheck, woken, ..reply });
                 }
                 Err(fault) => caller.answer(env, Done::Refused(fault)),
             }
