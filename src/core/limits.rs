@@ -521,8 +521,8 @@ pub(crate) const LOG_QUIET_MS: u64 = 700;
 /// Time after which a leader whose put is not durable takes its disk for stalled, in milliseconds.
 /// The node then hands over its consensus logs.
 pub(crate) const LOG_DISK_STALL_MS: u64 = 500;
-/// The deletes that the leaders of all partitions together remember for WATCH. EXEC fails if an
-/// absent key was watched before the oldest of them.
+/// The deletes that the leaders of all partitions together remember for WATCH. A leader also
+/// follows up to so many absent keys for five seconds. Beyond both, EXEC returns an error.
 pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
 /// How long the coordinator of a small transaction across partitions may be silent, in
 /// milliseconds. Then other nodes finish or abort the transaction, and free its keys.

@@ -76,6 +76,8 @@ pub enum StepReply {
     FirstResult(#[serde(with = "super::reply::stored")] Box<Reply>),
     /// The decision, and after a commit the other partitions. A forgotten commit reads as an abort.
     Decided(Resolution, Vec<PartitionId>),
+    /// The leader cannot tell whether a watched key has changed. The attempt must be aborted.
+    WatchForgotten,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

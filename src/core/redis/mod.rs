@@ -138,6 +138,11 @@ pub(crate) fn aborted(reason: String) -> Fault {
     Rejection::Aborted { reason }.into()
 }
 
+/// The fault of an EXEC whose leader does not know whether an absent key has come and gone.
+pub(crate) fn watch_forgotten() -> Fault {
+    aborted(String::from("it is not known whether a watched key has changed, so WATCH it again"))
+}
+
 /// The fault of a script that lists the keys of a bucket which no single log orders.
 pub(crate) fn cannot_list() -> Fault {
     Rerun::CannotList.into_fault()

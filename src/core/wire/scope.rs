@@ -12,7 +12,7 @@
 //!
 //! * those that name keys, and batches: every key must be in the scope.
 //! * `MULTI`: a refused command discards the transaction; after a refused `WATCH`, `EXEC` returns
-//!   null.
+//!   an error.
 //! * scripts: any other key or channel aborts the whole script, even in `pcall`.
 //! * `SCAN`, `KEYS`, `RANDOMKEY`, `DBSIZE`, `COUNT`, conflicts: show only its keys; with prefixes,
 //!   counting scans the bucket.

@@ -30,6 +30,7 @@ mod status;
 mod sync;
 mod tentative;
 mod verify;
+mod watches;
 mod writes;
 
 use crate::api::Consistency;

@@ -20,7 +20,7 @@ use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 use crate::redis::commands::{self, Command, Control, Route};
 use crate::redis::transaction::{Builder, only_reads};
-use crate::redis::{Arguments, Evaluated, Refusal, Value, blocking, error, script};
+use crate::redis::{Arguments, Evaluated, Refusal, blocking, error, script};
 use crate::wire::call::{Call, Replies};
 use crate::wire::check;
 use crate::wire::diagnostics::monitor::Monitored;
@@ -220,7 +220,7 @@ impl Planner {
         let text = "EXECABORT Transaction discarded because of previous errors.";
         let builder = block.builder.ok_or_else(|| Refusal::Text(text.to_owned()))?;
         if watched.has_failed {
-            return Ok(self.immediate(Body::Known(Box::new(Value::NullArray))));
+            return Err(error("the WATCH before this transaction failed; nothing was applied"));
         }
         let transaction = builder.into_block(watched.versions, self.value_bytes_max);
         let mut call = if block.infos.is_empty() {

@@ -168,6 +168,8 @@ impl Sent {
         let operation = &self.operation;
         match (reply, operation.form) {
             (Reply::Null, Form::Commit(_)) | (Reply::Error(_), Form::AbortedScript(_)) => {}
+            // The leader is new, or the seed lets it remember few deletes.
+            (Reply::Error(error), Form::Commit(_)) if error.contains("so WATCH it again") => {}
             (Reply::Error(error), _) if as_result(error).is_none() => {
                 self.may_be_applied |= error.starts_with("UNKNOWN");
                 let is_fast = step_us(io.env) <= FAST_STEP_US && io.env.options.flooders == 0;

@@ -294,7 +294,10 @@ impl Submission {
         // Likewise, only a retry of a commit looks for the result of a forgotten decision.
         if self.job.task.step().is_some_and(|step| matches!(step.action, Action::Commit { .. })) {
             let Reply::Internal(InternalReply::Step(reply)) = reply else { return true };
-            return !matches!(**reply, StepReply::Conflict | StepReply::WatchFailed);
+            return !matches!(
+                **reply,
+                StepReply::Conflict | StepReply::WatchFailed | StepReply::WatchForgotten
+            );
         }
         !self.job.has_node_id() || reply.has_written()
     }

@@ -1,8 +1,9 @@
 //! The keys that a leader has deleted lately, so that WATCH notices a key that came and went.
 //!
 //! A deleted key leaves no version to compare. So WATCH of an absent key notes the position of the
-//! log instead, and EXEC fails if the key was deleted after it, or if the leader cannot tell.
-//! The leader follows the watched keys apart from the others, whose deletes therefore do no harm.
+//! log instead. EXEC returns null if the key was deleted after it, and an error if the leader
+//! cannot tell. Libraries retry only after a null, so the error must be rare. The leader follows a
+//! watched key for at least [`WATCH_MS`], whatever happens to other keys.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,6 +16,26 @@ use crate::marks::sometimes;
 
 /// The fewest deletes that a log remembers, however many partitions there are.
 const DELETIONS_MIN: usize = 64;
+/// How long a watched key is followed, in milliseconds, unless its partition alone has more watches
+/// in that time than [`Bound::WatchedDeletes`].
+const WATCH_MS: u64 = 5_000;
+
+/// What has happened to a key since it was watched. The worst of several keys is the greatest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Watched {
+    Unchanged,
+    /// The key is absent as before, but may have been set and deleted.
+    Unknown,
+    Changed,
+}
+
+/// The sequence number of a dot after which a key was not deleted.
+#[derive(Clone, Copy, Debug)]
+struct Absence {
+    seq: u64,
+    /// Whether that dot deleted the key.
+    is_delete: bool,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
@@ -23,9 +44,10 @@ pub(crate) struct Deletions {
     /// The deletes, oldest first: the sequence number of each dot, and the token of its key.
     keys: VecDeque<(u64, Token)>,
     capacity: usize,
-    /// The absent keys that were watched recently, in a newer and an older generation. Each maps to
-    /// the sequence number of a dot after which the key was not deleted.
-    watched: Option<Box<[BTreeMap<Token, u64>; 2]>>,
+    /// The absent keys that were watched recently, in a newer and an older generation.
+    watched: Option<Box<[BTreeMap<Token, Absence>; 2]>>,
+    /// When the newer generation began, in milliseconds since the Unix epoch.
+    generation_ms: u64,
 }
 
 /// Reads a key for WATCH.
@@ -34,12 +56,16 @@ pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
     if read.siblings.is_empty() {
         let is_busy =
             workspace.layout.as_ref().is_some_and(|layout| layout.is_single_partition(key.bucket));
-        let deletions = &mut workspace.deletions;
-        let capacity = if is_busy { Bound::WatchedDeletes.count() } else { deletions.capacity };
+        let (deletions, unix_ms) = (&mut workspace.deletions, workspace.unix_ms);
+        let is_young = unix_ms.abs_diff(deletions.generation_ms) < WATCH_MS;
+        let capacity =
+            if is_busy || is_young { Bound::WatchedDeletes.count() } else { deletions.capacity };
         let [newer, older] = &mut **deletions.watched.get_or_insert_default();
-        newer.entry(key.token).or_insert_with(|| older.remove(&key.token).unwrap_or(position.seq));
+        let absence = Absence { seq: position.seq, is_delete: false };
+        newer.entry(key.token).or_insert_with(|| older.remove(&key.token).unwrap_or(absence));
         if newer.len() >= capacity {
             *older = std::mem::take(newer);
+            deletions.generation_ms = unix_ms;
         }
         if position.seq > 0 {
             read.vector_clock.raise_to(position);
@@ -64,12 +90,12 @@ impl Deletions {
             self.since.seq = seq;
         }
         self.keys.push_back((dot.seq, token));
-        if let Some(seq) = self.generations().find_map(|watched| watched.get_mut(&token)) {
-            *seq = dot.seq;
+        if let Some(absence) = self.generations().find_map(|watched| watched.get_mut(&token)) {
+            *absence = Absence { seq: dot.seq, is_delete: true };
         }
     }
 
-    fn generations(&mut self) -> std::slice::IterMut<'_, BTreeMap<Token, u64>> {
+    fn generations(&mut self) -> std::slice::IterMut<'_, BTreeMap<Token, Absence>> {
         self.watched.as_mut().map(|generations| generations.iter_mut()).unwrap_or_default()
     }
 
@@ -77,24 +103,23 @@ impl Deletions {
     pub(crate) fn truncate(&mut self, last: Dot) {
         while self.keys.pop_back_if(|(seq, _)| *seq > last.seq).is_some() {}
         self.since.seq = self.since.seq.min(last.seq);
-        for seq in self.generations().flat_map(BTreeMap::values_mut) {
-            *seq = last.seq.min(*seq);
+        let all = self.generations().flat_map(BTreeMap::values_mut);
+        for absence in all.filter(|absence| absence.seq > last.seq) {
+            *absence = Absence { seq: last.seq, is_delete: false };
         }
     }
 
-    /// Whether a key may have been deleted after the log was at `position`.
-    pub(super) fn may_include(&self, token: Token, position: Dot) -> bool {
+    /// Whether an absent key was deleted after the log was at `position`.
+    pub(super) fn judge(&self, token: Token, position: Dot) -> Watched {
         let seq = if position.actor == self.since.actor { position.seq } else { 0 };
-        if self
-            .watched
-            .iter()
-            .flat_map(|generations| &**generations)
-            .find_map(|watched| watched.get(&token))
-            .is_some_and(|&last| last <= seq)
-        {
-            return false;
-        }
+        let mut generations = self.watched.iter().flat_map(|generations| &**generations);
         let mut later = self.keys.iter().rev().take_while(|(other, _)| *other > seq);
-        seq < self.since.seq || later.any(|(_, other)| *other == token)
+        match generations.find_map(|watched| watched.get(&token)) {
+            Some(absence) if absence.seq <= seq => Watched::Unchanged,
+            Some(absence) if absence.is_delete => Watched::Changed,
+            _ if later.any(|(_, other)| *other == token) => Watched::Changed,
+            _ if seq < self.since.seq => Watched::Unknown,
+            _ => Watched::Unchanged,
+        }
     }
 }

@@ -23,7 +23,7 @@ use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::eval::{Environment, typed};
 use crate::shard::protocol::consensus::payload_bytes;
-pub(super) use deletions::Deletions;
+pub(super) use deletions::{Deletions, Watched};
 pub(super) use directory::{OWNERS_MAX, has_checked, run_sweep};
 pub(super) use pages::{drop_stale_names, read_contents};
 pub(super) use parts::{charge_part, part_of, read_part, write_part};

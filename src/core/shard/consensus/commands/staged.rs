@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::Watched;
 use super::directory::Directory;
 use super::workspace::{Effects, Workspace};
 use crate::api::Fault;
@@ -79,11 +80,16 @@ impl Workspace {
         self.shown_dots(key) == if absent_at(version).is_some() { &[] } else { version }
     }
 
-    /// Whether a key may have been written since it had this version.
-    pub(crate) fn has_changed(&self, key: &Key, version: &[Dot]) -> bool {
-        let Some(position) = absent_at(version) else { return self.shown_dots(key) != version };
-        // The read has deleted what had expired, so even an expired value is new.
-        !self.object(key).entries.is_empty() || self.deletions.may_include(key.token, position)
+    /// Whether a key was written since it had this version.
+    pub(crate) fn watched(&self, key: &Key, version: &[Dot]) -> Watched {
+        match absent_at(version) {
+            None if self.shown_dots(key) == version => Watched::Unchanged,
+            // The read has deleted what had expired, so even an expired value is new.
+            Some(position) if self.object(key).entries.is_empty() => {
+                self.deletions.judge(key.token, position)
+            }
+            _ => Watched::Changed,
+        }
     }
 
     pub(crate) fn digest_versions(&self, keys: &[Key]) -> u64 {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::Watched;
 use super::workspace::{Effects, Workspace, effects_of};
 use crate::api::collection::paged::PageSource;
 use crate::api::transaction::Transaction;
@@ -16,7 +17,7 @@ use crate::hash::Key;
 use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::marks::sometimes;
 use crate::redis::eval::{Environment, Stop};
-use crate::redis::{Evaluated, Value, aborted, eval};
+use crate::redis::{Evaluated, Value, aborted, eval, watch_forgotten};
 
 /// Reads a key that a script has not declared, if that can be done at once.
 type LateRead<'a> = dyn FnMut(&Key) -> Option<Object> + 'a;
@@ -29,9 +30,13 @@ pub(crate) fn run(
     transaction: &mut Transaction,
     environment: &mut Option<Environment>,
 ) -> Result<Reply, Stop> {
-    if transaction.watched.iter().any(|(key, seen)| workspace.has_changed(key, seen)) {
-        sometimes!("a watched key had changed");
-        return Ok(Evaluated::of(Value::NullArray).into_reply());
+    match transaction.watched.iter().map(|(key, seen)| workspace.watched(key, seen)).max() {
+        None | Some(Watched::Unchanged) => {}
+        Some(Watched::Unknown) => return Err(Stop::Aborted(watch_forgotten())),
+        Some(Watched::Changed) => {
+            sometimes!("a watched key had changed");
+            return Ok(Evaluated::of(Value::NullArray).into_reply());
+        }
     }
     let value_bytes_max = transaction.value_bytes_max;
     let environment =

@@ -14,7 +14,7 @@ use crate::limits::{INTENTS_MAX, LOG_SLOT_BYTES};
 use crate::marks::sometimes;
 use crate::ordering::{OrderBy, SmallMap};
 use crate::planted::{Bug, planted};
-use crate::shard::consensus::commands::{self, Staged, Workspace};
+use crate::shard::consensus::commands::{self, Staged, Watched, Workspace};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::pages::ColdPages;
 use crate::shard::consensus::results::RoundResults;
@@ -129,8 +129,8 @@ impl StepRun<'_, '_, '_, '_> {
         if let Some(reply) = self.first_result(step, may_have_run) {
             return Ok(reply);
         }
-        if !self.look_at_keys(step)? {
-            return Ok(StepReply::WatchFailed);
+        if let Some(reply) = self.look_at_keys(step)? {
+            return Ok(reply);
         }
         let (workspace, mut bytes) = (&*self.workspace, 0);
         let (mut keys, mut reads) = (Vec::new(), Vec::new());
@@ -169,15 +169,15 @@ impl StepRun<'_, '_, '_, '_> {
         if step.keys.iter().any(|key| self.intents.is_locked(key.token, Some(step.id.age))) {
             return Ok(StepReply::Conflict);
         }
-        if !self.look_at_keys(step)? {
-            return Ok(StepReply::WatchFailed);
+        if let Some(reply) = self.look_at_keys(step)? {
+            return Ok(reply);
         }
         if planted(Bug::NoVersionCheck) {
             return self.resolve(step, Resolution::Abort);
         }
         let is_valid = |(key, version): (&Key, &Version)| {
             self.matches_pin(step, key, version)
-                .unwrap_or_else(|| !self.workspace.has_changed(key, version))
+                .unwrap_or_else(|| self.workspace.watched(key, version) == Watched::Unchanged)
         };
         if !step.keys.iter().zip(versions).all(is_valid) {
             return Ok(StepReply::Conflict);
@@ -337,8 +337,8 @@ impl StepRun<'_, '_, '_, '_> {
         self.results.replay_step(request, &step.keys).map(Box::new).map(StepReply::FirstResult)
     }
 
-    /// Notes that the reply depends on the keys. Returns whether the watched ones are unchanged.
-    fn look_at_keys(&mut self, step: &Step) -> Result<bool, Fault> {
+    /// Notes that the reply depends on the keys. Returns a reply if a watched one may have changed.
+    fn look_at_keys(&mut self, step: &Step) -> Result<Option<StepReply>, Fault> {
         self.env.cx.view.check_step_placement(&step.keys)?;
         if step.keys.iter().any(|key| self.corrupt.contains(key)) {
             return Err(Fault::Damaged { damaged: 1 });
@@ -350,10 +350,15 @@ impl StepRun<'_, '_, '_, '_> {
                 self.seen.insert(key.clone(), ());
             }
         }
-        let is_intact = |(key, version): &(Key, Version)| {
-            self.seen.contains_key(key) && !self.workspace.has_changed(key, version)
+        let judge = |(key, version): &(Key, Version)| {
+            let is_seen = self.seen.contains_key(key);
+            if is_seen { self.workspace.watched(key, version) } else { Watched::Unknown }
         };
-        Ok(step.watched.iter().all(is_intact))
+        Ok(match step.watched.iter().map(judge).max() {
+            None | Some(Watched::Unchanged) => None,
+            Some(Watched::Unknown) => Some(StepReply::WatchForgotten),
+            Some(Watched::Changed) => Some(StepReply::WatchFailed),
+        })
     }
 
     /// The reply, if a part may not be prepared or committed.
@@ -371,7 +376,10 @@ impl StepRun<'_, '_, '_, '_> {
         if self.intents.ledger.intents.len() + self.intents.ledger.decisions.len() >= INTENTS_MAX {
             return Err(overloaded("a partition has too many unfinished transactions"));
         }
-        if !self.look_at_keys(step)? || self.knows_member(step) {
+        if let Some(reply) = self.look_at_keys(step)? {
+            return Ok(Some(reply));
+        }
+        if self.knows_member(step) {
             return Ok(Some(StepReply::WatchFailed));
         }
         let is_current = step.keys.iter().zip(&part.uses).all(|(key, used)| {

@@ -17,7 +17,7 @@ use super::subject::{Subject, take_command};
 use crate::api::{Command, Fault, Outcome, Reply, Request, Rerun};
 use crate::causality::Actor;
 use crate::hash::{Key, PartitionId};
-use crate::redis::{Evaluated, Value};
+use crate::redis::{Evaluated, Value, watch_forgotten};
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::steps::{Action, Home, Permit, StepReply, Wanted};
@@ -55,9 +55,9 @@ enum Goal {
     Run,
     /// The attempt keeps plain writes away from the keys, for the next attempt.
     Lock,
-    /// The attempt records, for retries, that a watched key has changed, unless an earlier try has
+    /// The attempt records, for retries, the failure of a WATCH, unless an earlier try has
     /// committed.
-    RecordWatchFailure,
+    RecordWatchFailure(WatchFailure),
     /// The attempt waits until an earlier try is applied, and finds the events for the client's
     /// session.
     Replay(Box<Reply>),
@@ -86,18 +86,35 @@ struct Reading {
 #[derive(Debug)]
 enum Setback {
     Conflict,
-    WatchFailed,
+    WatchFailed(WatchFailure),
     Failed(Fault),
     FirstResult(Box<Reply>),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum WatchFailure {
+    /// A leader cannot tell whether a watched key has changed.
+    Forgotten,
+    Changed,
+}
+
+impl WatchFailure {
+    fn reply(self) -> Reply {
+        match self {
+            Self::Forgotten => Reply::Fault(watch_forgotten()),
+            Self::Changed => Evaluated::of(Value::NullArray).into_reply(),
+        }
+    }
 }
 
 impl Setback {
     fn weight(&self) -> u8 {
         match self {
             Self::Conflict => 0,
-            Self::WatchFailed => 1,
-            Self::Failed(_) => 2,
-            Self::FirstResult(_) => 3,
+            Self::WatchFailed(WatchFailure::Forgotten) => 1,
+            Self::WatchFailed(WatchFailure::Changed) => 2,
+            Self::Failed(_) => 3,
+            Self::FirstResult(_) => 4,
         }
     }
 }
@@ -200,7 +217,8 @@ impl SpanningOp {
                 commit.on_done(&mut self.rounds, partition, events);
                 Ok(())
             }
-            (StepReply::WatchFailed, _) => Err(Setback::WatchFailed),
+            (StepReply::WatchFailed, _) => Err(Setback::WatchFailed(WatchFailure::Changed)),
+            (StepReply::WatchForgotten, _) => Err(Setback::WatchFailed(WatchFailure::Forgotten)),
             (StepReply::FirstResult(reply), _) => Err(Setback::FirstResult(reply)),
             _ => Err(Setback::Conflict),
         }
@@ -231,7 +249,7 @@ impl SpanningOp {
             self.stage = Stage::Pausing(poll);
             return Some(self);
         }
-        let needs_all = !matches!(self.goal, Goal::RecordWatchFailure);
+        let needs_all = !matches!(self.goal, Goal::RecordWatchFailure(_));
         let keys = self.subject.command.keys().chain(&self.guesses).filter(|_| needs_all);
         let keys = keys.chain([&self.subject.first]).cloned();
         let mut fetches = Fetches::new(self.subject.partitions, keys);
@@ -281,7 +299,7 @@ impl SpanningOp {
             return Some(self);
         }
         let fetches = &mut reading.fetches;
-        let mut plan = Plan::new(watch_failure());
+        let mut plan = Plan::new(WatchFailure::Changed.reply());
         match &self.goal {
             Goal::Run => {
                 let first = || start_time(cx, self.subject.commands(), fetches.unix_ms);
@@ -309,7 +327,7 @@ impl SpanningOp {
                 plan = ran;
             }
             Goal::Lock => fetches.keys.keys().for_each(|key| _ = plan.lock(fetches, key)),
-            Goal::RecordWatchFailure => {}
+            Goal::RecordWatchFailure(failure) => plan.reply = failure.reply(),
             Goal::Replay(first) => {
                 let reply = with_events((**first).clone(), fetches.events());
                 return self.end(cx, reply);
@@ -356,12 +374,12 @@ impl SpanningOp {
         }
         match setback {
             Setback::Conflict => self.on_conflict(cx),
-            Setback::WatchFailed if self.subject.has_given_id() => {
+            Setback::WatchFailed(failure) if self.subject.has_given_id() => {
                 self.subject.stop_watching();
                 self.rounds.release(cx, |_| true);
-                self.try_again(cx, Goal::RecordWatchFailure)
+                self.try_again(cx, Goal::RecordWatchFailure(failure))
             }
-            Setback::WatchFailed => self.end(cx, watch_failure()),
+            Setback::WatchFailed(failure) => self.end(cx, failure.reply()),
             Setback::Failed(fault) => self.fail(cx, fault),
             Setback::FirstResult(mut reply) => {
                 reply.restore_result(&self.subject.command);
@@ -436,8 +454,4 @@ impl SpanningOp {
 fn start_time(cx: &mut Context<'_>, commands: usize, unix_ms: u64) -> (u64, u64) {
     let now = Now { unix_ms: unix_ms.max(cx.now.unix_ms), ..cx.now };
     (unix_ms, cx.clocks.script_time_us(now, commands))
-}
-
-fn watch_failure() -> Reply {
-    Evaluated::of(Value::NullArray).into_reply()
 }

@@ -1,0 +1,58 @@
+//! EXEC returns null only if a watched key has changed.
+
+use std::collections::BTreeMap;
+
+use super::harness::world::World;
+use super::redis::{block, cluster, pass, request, say, value};
+use crate::api::transaction::watched_versions;
+use crate::api::{Command, Op, Reply, Request};
+use crate::causality::Dot;
+use crate::hash::Key;
+use crate::redis::{Value, watch_forgotten};
+
+/// A transaction in the partition of the watched key, and one across partitions.
+const BLOCKS: [&str; 2] = ["INCR {k}n", "INCR a | INCR b"];
+
+fn watch(world: &mut World, node: usize, name: &str) -> BTreeMap<Key, Vec<Dot>> {
+    let key = Key::plain(name.to_owned());
+    let get = Request::new(Op::Conditional(Box::new(Command::Get { key: key.clone() })));
+    let reply = world.call(node, Request { previous: true, ..get });
+    let Reply::Read(read) = reply else { panic!("{reply:?}") };
+    [(key, watched_versions(&read))].into()
+}
+
+#[test]
+fn many_other_watches_and_deletes_neither_fail_a_watch_nor_hide_a_change() {
+    let mut world = cluster(1, 1, 1_024);
+    let (kept, changed) = (watch(&mut world, 0, "k"), watch(&mut world, 0, "{k}changed"));
+    say(&mut world, 0, "INCR {k}changed | DEL {k}other");
+    say(&mut world, 0, "DEL {k}changed");
+    for number in 0..200 {
+        watch(&mut world, 0, &format!("{{k}}{number}"));
+        say(&mut world, 0, "INCR {k}other");
+        say(&mut world, 0, "DEL {k}other");
+    }
+    for lines in BLOCKS {
+        let [kept, changed] =
+            [&kept, &changed].map(|it| value(&world.call(0, request(block(it.clone(), lines)))));
+        assert!(matches!(kept, Value::Array(_)), "{kept:?}");
+        assert_eq!(changed, Value::NullArray);
+    }
+}
+
+#[test]
+fn a_new_leader_that_cannot_tell_returns_an_error_and_applies_nothing() {
+    let mut world = cluster(3, 1, 16);
+    let watched = watch(&mut world, 0, "k");
+    say(&mut world, 0, "INCR {k}other");
+    let leader = world.place(&Key::plain("k")).1[0];
+    world.crash(leader);
+    world.publish();
+    pass(&mut world, 2_000);
+    let node = (leader + 1) % 3;
+    for lines in BLOCKS {
+        let reply = world.call(node, request(block(watched.clone(), lines)));
+        assert_eq!(reply, Reply::Fault(watch_forgotten()), "{lines}");
+    }
+    assert_eq!(say(&mut world, node, "EXISTS {k}n a b"), Value::Integer(0));
+}
