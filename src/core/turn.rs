@@ -249,6 +249,12 @@ impl Worker {
         self.shard.take_deliveries()
     }
 
+    /// Takes the subscribers that may have missed a message. Close their connections after every
+    /// turn, once its deliveries are queued.
+    pub fn take_disconnected(&mut self) -> Vec<Subscriber> {
+        self.shard.take_disconnected()
+    }
+
     /// What the shard has published to the cluster since the last call.
     pub fn take_publishing(&mut self) -> Publishing {
         self.shard.take_publishing()

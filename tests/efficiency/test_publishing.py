@@ -21,7 +21,9 @@ class Publishing(Case):
     def wait_until_skipped(self, channel):
         def is_skipped():
             before = self.nodes[0].metrics()[SENT]
-            self.publisher.pipeline([("PUBLISH", channel, "unheard")] * 200)
+            # One at a time, because a pipeline shares its messages between nodes.
+            for _ in range(200):
+                self.publisher.call("PUBLISH", channel, "unheard")
             return self.nodes[0].metrics()[SENT] - before < 100
 
         wait_for("messages to stay on their node", is_skipped)

@@ -96,6 +96,7 @@ class Backpressure(Case):
         sentinel, publisher = self.subscribe(away, "+switch-master"), self.connect(source)
         with paused(away):
             wait_unreachable(source)
+            wait_unreachable(healthy)
             publisher.call("PUBLISH", "news", 0)
         self.assertEqual([hear(subscriber, 1) for subscriber in affected], [[], []])
         for node in nodes:
@@ -117,12 +118,14 @@ class Backpressure(Case):
         self.connect(source).call("PUBLISH", "news", 1)
         self.assertIn(hear(subscriber, 2), ([], [0], [0, 1]))
 
-    def test_the_death_of_a_node_whose_messages_have_arrived_disconnects_nobody(self):
+    def test_the_death_of_a_publishing_node_disconnects_the_subscribers(self):
         first, second, third = self.start(3, "--shards", 2)
         subscriber = self.subscribe(third)
         self.connect(first).call("PUBLISH", "news", 0)
         self.assertEqual(hear(subscriber, 1), [0])
         first.kill()
-        wait_unreachable(third)
-        self.connect(second).call("PUBLISH", "news", 1)
+        self.assertEqual(hear(subscriber, 1), [])
+        wait_unreachable(second)
+        subscriber = self.subscribe(third)
+        self.assertEqual(self.connect(second).call("PUBLISH", "news", 1), 1)
         self.assertEqual(hear(subscriber, 1), [1])

@@ -157,6 +157,8 @@ fn config_set_applies_to_every_node_and_outlasts_a_restart() {
     nodes[2].kill();
     nodes[2].start();
     Node::wait_connected(&nodes);
+    // The first subscriber is disconnected if that node had published events.
+    let mut subscriber = self::subscriber(nodes[1].resp());
     let steps = "SET b 1 | CONFIG GET notify*";
     assert_eq!(replies(&mut nodes[2].resp(), steps), "OK | [notify-keyspace-events AKE]");
     expect(&mut subscriber, &["0 b set"]);

@@ -105,7 +105,8 @@ impl Deadline {
 /// The default timeout of a small request within one site.
 #[inline]
 pub(super) fn default_timeout_ms(op: &Op) -> u32 {
-    if op.is_write() {
+    // Messages may have to wait for a silent sequencer, and then for the next one.
+    if op.is_write() || super::Broadcast::of(op).is_some_and(super::Broadcast::has_messages) {
         WRITE_TIMEOUT_MS
     } else if matches!(op, Op::Search(_)) {
         SEARCH_TIMEOUT_MS

@@ -153,6 +153,8 @@ pub enum Scope {
     Shard,
     Node,
     Cluster,
+    /// All shards, in the order that the receiver chooses (`shard/features/redis/sequencer.rs`).
+    Sequencer,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,6 +211,23 @@ pub enum Notice {
     /// Waits until the shard can serve a tracking client. It is the only notice of its broadcast,
     /// and is never sent to another node.
     AwaitTracking,
+    /// The first notice of messages that a sequencer puts in order.
+    Batch(Box<BatchHeader>),
+}
+
+/// Names a batch of published messages, and gives its place in their order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchHeader {
+    /// The publisher's node, shard and process.
+    pub(crate) node: NodeId,
+    pub(crate) shard: u16,
+    pub(crate) process: u64,
+    /// It counts the batches of that publisher.
+    pub(crate) number: u64,
+    /// The nodes that the sequencer must be able to reach.
+    pub(crate) audience: Vec<NodeId>,
+    /// Set by the sequencer: a timestamp in microseconds, and its own node.
+    pub(crate) stamp: Option<(u64, NodeId)>,
 }
 
 /// The combined answers of some shards to one notice.
@@ -317,6 +336,33 @@ impl Statement {
     }
 }
 
+impl Notice {
+    /// Bytes of its message or script.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Publish { channel, message } | Self::KeyEvent { channel, message, .. } => {
+                channel.len() + message.len()
+            }
+            Self::CountSubscribers(bytes)
+            | Self::CountReceivers(bytes)
+            | Self::LoadScript(bytes)
+            | Self::HasScript(bytes) => bytes.len(),
+            Self::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
+            Self::Subscribed { bits, .. } => size_of_val(bits.as_slice()),
+            Self::FlushScripts
+            | Self::RevokeFunctions
+            | Self::LeaseFilter { .. }
+            | Self::CountKeys(_)
+            | Self::CountKeysWithTtl(_)
+            | Self::ListPatterns
+            | Self::Cut(_)
+            | Self::AwaitTracking
+            | Self::Batch(_)
+            | Self::Census { .. } => 0,
+        }
+    }
+}
+
 impl Broadcast {
     pub fn new(scope: Scope, notices: Vec<Notice>) -> Self {
         Self { scope, notices }
@@ -336,27 +382,7 @@ impl Broadcast {
 
     /// Bytes of its messages and scripts.
     pub(crate) fn bytes(&self) -> usize {
-        let bytes = |notice: &Notice| match notice {
-            Notice::Publish { channel, message } | Notice::KeyEvent { channel, message, .. } => {
-                channel.len() + message.len()
-            }
-            Notice::CountSubscribers(bytes)
-            | Notice::CountReceivers(bytes)
-            | Notice::LoadScript(bytes)
-            | Notice::HasScript(bytes) => bytes.len(),
-            Notice::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
-            Notice::Subscribed { bits, .. } => size_of_val(bits.as_slice()),
-            Notice::FlushScripts
-            | Notice::RevokeFunctions
-            | Notice::LeaseFilter { .. }
-            | Notice::CountKeys(_)
-            | Notice::CountKeysWithTtl(_)
-            | Notice::ListPatterns
-            | Notice::Cut(_)
-            | Notice::AwaitTracking
-            | Notice::Census { .. } => 0,
-        };
-        self.notices.iter().map(bytes).sum()
+        self.notices.iter().map(Notice::bytes).sum()
     }
 
     /// Whether it changes the cached scripts, so that later commands must wait for it.

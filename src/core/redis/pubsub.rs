@@ -66,8 +66,18 @@ pub struct Publishing {
     pub count: u64,
     /// How many of them each node had no subscriber for. `None` = no node was left out.
     pub skipped: Option<BTreeMap<NodeId, u64>>,
-    /// Whether it has dropped keyspace events, which every node has therefore missed.
+    /// Whether it has dropped events or messages, which every node has therefore missed.
     pub has_dropped: bool,
+}
+
+impl Publishing {
+    /// Counts a broadcast with messages, which the `skipped` nodes do not need.
+    pub(crate) fn add(&mut self, skipped: &[NodeId]) {
+        self.count += 1;
+        for &node in skipped {
+            *self.skipped.get_or_insert_default().entry(node).or_default() += 1;
+        }
+    }
 }
 
 impl Delivery {

@@ -94,6 +94,8 @@ impl Shell {
         for deliveries in worker.take_deliveries().chunk_by(is_same) {
             self.deliver_message(worker, deliveries, touched);
         }
+        let missed = worker.take_disconnected().into_iter().filter_map(|it| self.subscriber(it));
+        self.disconnect_for_gap(missed);
         let mut publishing = worker.take_publishing();
         if publishing.has_dropped {
             publications::report_gap(&self.shared, 0);
@@ -146,7 +148,11 @@ impl Shell {
     /// Disconnects the subscribers whose connections were open at this time.
     pub(crate) fn on_messages_missed(&self, worker: &mut Worker, at: Mono) {
         self.pass_subscriptions(worker);
-        let affected: Vec<_> = self.subscribers(worker).filter(|it| it.opened <= at).collect();
+        self.disconnect_for_gap(self.subscribers(worker).filter(|it| it.opened <= at));
+    }
+
+    fn disconnect_for_gap(&self, sockets: impl Iterator<Item = Rc<ClientSocket>>) {
+        let affected: Vec<_> = sockets.collect();
         for socket in &affected {
             self.disconnect(socket);
         }

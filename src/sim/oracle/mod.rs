@@ -79,6 +79,7 @@
 //! * U3: a key with a TTL has only the keyspace events `set`, `expire` and `expired`, and in a
 //!   healthy cluster with right clocks each once.
 //! * U4: if a quorum read contradicts what a tracking client has cached, that is soon invalidated.
+//! * U5: acknowledged messages reach a connected subscriber in the order of their replies.
 //! * W1: recovery finds everything that was durable.
 //! * W2: a log torn at any byte is not reported as corrupt.
 //! * W3: a corrupt value is never returned or replicated.

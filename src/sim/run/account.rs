@@ -70,7 +70,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("D6", options.chain_writers > 0 && is_causal),
         ("Z1 Z2", options.converters > 0),
         ("CF1 CF2", options.consumers > 0),
-        ("U1 U2 U3", options.subscribers > 0),
+        ("U1 U2 U3 U5", options.subscribers > 0),
         ("U4", options.trackers > 0),
         ("OL1 OL2", books.checked.contains("OL1")),
         ("V2", options.probers > 0),

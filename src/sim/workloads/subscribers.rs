@@ -4,9 +4,10 @@
 //! - U2: a message reaches as many subscribers as PUBLISH reports, and in a healthy cluster all.
 //! - U3: the publisher also sets keys with a TTL, each once. A subscriber hears only `set`,
 //!   `expire` and `expired` for them, and in a healthy cluster with right clocks each once.
+//! - U5: the messages of PUBLISH reach a connected subscriber in the order of their replies.
 //!
-//! TCP never duplicates a frame and the simulated network may, so "at most once" is checked only in
-//! runs without duplicates.
+//! TCP never duplicates a frame and the simulated network may. So for keyspace events and scripts,
+//! which may bypass the sequencer, "at most once" is checked only in runs without duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -25,6 +26,7 @@ const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";
 const LEFT_UNCONFIRMED: Reason =
     Reason::anomaly("a counted subscriber left before its confirmation");
+const ORDERED: &str = "U5 acknowledged messages arrive in order, once";
 const NOTIFIED: &str = "U3 a keyspace event is heard once";
 /// The channels of the keys that the publisher sets end with the number of a message.
 const KEY_CHANNEL: &str = "__keyspace@1__:notified:";
@@ -53,6 +55,10 @@ pub(crate) struct PubSub {
     /// The messages that subscribers may get, each with the connections and sessions that did.
     receivers: BTreeMap<u64, BTreeSet<(usize, u64)>>,
     last_message: u64,
+    /// The messages of PUBLISH, and whether each was acknowledged.
+    sequenced: BTreeMap<u64, bool>,
+    /// The highest of those that each connection and session has got.
+    highest: BTreeMap<(usize, u64), u64>,
     /// When the last message was sent, and whether by PUBLISH, until it is answered.
     pending: Option<(u64, bool)>,
     /// The keys that were set and are not checked yet, each with the time of its SET.
@@ -89,8 +95,18 @@ impl PubSub {
         io.env.books.check("U1");
         let receivers = last.number().and_then(|it| self.receivers.get_mut(&it));
         let serial = io.connections[client].serial;
+        let sequenced = last.number().and_then(|it| self.sequenced.get_key_value(&it));
+        let may_repeat = may_repeat && sequenced.is_none();
         if !receivers.is_some_and(|it| it.insert((client, serial)) || may_repeat) {
             io.truth.violate(ONLY_PUBLISHED, format!("client {client} got {items:?}"));
+        }
+        if let Some((&message, &is_acknowledged)) = sequenced {
+            io.env.books.check("U5");
+            let highest = self.highest.entry((client, serial)).or_default();
+            if is_acknowledged && message < *highest {
+                io.truth.violate(ORDERED, format!("client {client} got {message} after {highest}"));
+            }
+            *highest = message.max(*highest);
         }
     }
 
@@ -152,6 +168,7 @@ impl PubSub {
 
     fn check_delivered(&mut self, io: &mut Io<'_>, sent_us: u64, count: u64) {
         self.awaited.insert(self.last_message, (sent_us, count));
+        self.sequenced.insert(self.last_message, true);
         self.check_counts(io);
         io.truth.sample_health(io.env, io.hosts);
         let Self { subscribed, receivers, last_message, .. } = &*self;
@@ -185,6 +202,11 @@ impl ClientFamily for PubSub {
         let Some(publisher) = clients.next() else { return };
         for client in clients {
             for reply in io.drain_resp(client) {
+                if matches!(reply, Reply::Error(_)) {
+                    self.subscribed.remove(&client);
+                    io.hang_up(client);
+                    break;
+                }
                 self.on_push(io, client, reply.items());
             }
         }
@@ -246,6 +268,7 @@ impl ClientFamily for PubSub {
             };
             if io.send_resp(publisher, via, &[words("SELECT 1"), command]) {
                 self.receivers.extend(is_received.then(|| (message, BTreeSet::new())));
+                self.sequenced.extend((kind > 3).then_some((message, false)));
                 self.unchecked.extend((kind == 3).then_some((message, io.env.now_us)));
                 self.pending = Some((io.env.now_us, kind >= 2 && kind != 3));
             }

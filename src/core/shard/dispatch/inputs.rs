@@ -530,6 +530,7 @@ impl Features {
         self.content_check.on_view(cx);
         cx.partitions.expiring.resume();
         self.consensus.on_view(cx);
+        self.redis.on_view(cx);
         self.reads.review(cx);
         for id in cx.operations.ids() {
             self.notify(cx, id, Event::ViewChange);

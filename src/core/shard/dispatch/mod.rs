@@ -512,6 +512,10 @@ impl Shard {
         self.features.redis.subscriptions.take_deliveries()
     }
 
+    pub(crate) fn take_disconnected(&mut self) -> Vec<Subscriber> {
+        mem::take(&mut self.features.redis.subscriptions.disconnected)
+    }
+
     pub(crate) fn announced_subscriptions(&self) -> u64 {
         self.features.redis.subscriptions.grants.announced()
     }

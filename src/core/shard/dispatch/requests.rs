@@ -2,7 +2,7 @@
 
 use super::inputs::Features;
 use crate::api::size::Size;
-use crate::api::transaction::Notice;
+use crate::api::transaction::{Notice, Scope};
 use crate::api::{
     Broadcast, Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply, Request,
 };
@@ -175,6 +175,8 @@ impl Features {
             let mut sums = census::answer(cx, shard, bucket, epoch);
             conversion::amend_census(cx, &self.hints, bucket, &mut sums);
             BroadcastOp::begin_with_sums(cx, redis, origin, broadcast, left_ms, sums)
+        } else if broadcast.scope == Scope::Sequencer {
+            redis.sequence(cx, origin, broadcast, left_ms)
         } else {
             BroadcastOp::begin(cx, redis, origin, broadcast, left_ms)
         };

@@ -16,6 +16,7 @@ use super::search::SearchMessage;
 use super::survey::SurveyMessage;
 use super::tracking::TrackingMessage;
 use super::{ChunkRequest, ShardId, Stamp};
+use crate::api::transaction::Scope;
 use crate::api::{
     Attempt, BatchKind, Broadcast, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
 };
@@ -650,7 +651,8 @@ impl Message {
     #[inline]
     pub fn is_publication(&self) -> bool {
         let Self::Broadcast { request, .. } = self.unfenced().1 else { return false };
-        Broadcast::of(&request.op).is_some_and(Broadcast::has_messages)
+        Broadcast::of(&request.op)
+            .is_some_and(|it| it.scope != Scope::Sequencer && it.has_messages())
     }
 
     /// The message's destination within the receiving node.

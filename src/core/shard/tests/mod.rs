@@ -18,6 +18,7 @@ mod left_behind;
 mod levels;
 mod lost_disks;
 mod plan;
+mod publishing;
 mod redis;
 mod resends;
 mod retirement;

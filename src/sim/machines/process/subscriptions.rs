@@ -83,5 +83,11 @@ impl Running {
                 self.answer(client, out);
             }
         }
+        // An error stands for the end of the stream, because only clients can close connections.
+        for subscriber in self.lanes[usize::from(shard)].worker.take_disconnected() {
+            self.frame.clear();
+            self.frame.extend_from_slice(b"-ERR the connection is closed\r\n");
+            self.answer(subscriber.0 as usize, out);
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! other node, which does the same for its node. Nothing is sent twice, so a published message
 //! arrives at most once, and the messages of one coordinator arrive in order. A node that does not
 //! answer in time is left out of the sums, and so is one without subscribers (`leases.rs`).
+//! `sequencer.rs` orders the messages of different coordinators.
 
 use std::collections::BTreeSet;
 
@@ -57,11 +58,7 @@ impl Redis {
         self.leases.renew(cx);
         let skipped = self.leases.uninterested(cx.now.mono, &broadcast.notices);
         sometimes!("a published message skipped a node without subscribers", !skipped.is_empty());
-        let publishing = &mut self.subscriptions.publishing;
-        publishing.count += 1;
-        for &node in &skipped {
-            *publishing.skipped.get_or_insert_default().entry(node).or_default() += 1;
-        }
+        self.subscriptions.publishing.add(&skipped);
         skipped
     }
 
@@ -93,7 +90,12 @@ impl Redis {
             Notice::ListChannels(pattern) => {
                 return Total::of_names(self.subscriptions.channels(pattern.as_deref()));
             }
+            Notice::Batch(header) => {
+                self.on_batch(header);
+                0
+            }
             Notice::LeaseFilter { node, shard } => {
+                self.on_publisher(*node);
                 let filter = self.subscriptions.grants.grant(cx.now.mono, (*node, *shard));
                 // The first shard collects the filters of the others.
                 return Total::Filter(filter, if cx.id.0 == 0 { self.shards - 1 } else { 0 });

@@ -1,6 +1,6 @@
 //! Sends published messages only to the nodes that may have subscribers.
 //!
-//! A shard that publishes often asks each other node for the filter of its subscriptions, and may
+//! A shard that publishes often asks each node for the filter of its subscriptions, and may
 //! rely on the answer for the time of a *lease*. Without a lease it sends every message. So a dead
 //! or slow node never makes a publisher wait for a filter.
 //!
@@ -17,6 +17,7 @@ use std::mem;
 
 use super::Redis;
 use super::filter::{self, Filter};
+use super::sequencer::reachable;
 use crate::api::transaction::{Answer, Broadcast, Notice, Scope};
 use crate::api::{Command, Op, Request};
 use crate::bounds::Bound;
@@ -28,10 +29,10 @@ use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::{Message, Seq, ShardId};
 use crate::time::Mono;
 
-/// A shard of another node.
+/// A shard that publishes.
 type Holder = (NodeId, u16);
 
-/// What a shard knows about the subscriptions at other nodes.
+/// What a shard knows about the subscriptions at each node, including its own.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     by_node: BTreeMap<NodeId, Lease>,
@@ -85,13 +86,15 @@ struct AnnouncementOp {
 impl Leases {
     /// Asks for the filters that are due. Call it for each broadcast with messages.
     pub(super) fn renew(&mut self, cx: &mut Context<'_>) {
-        let now = cx.now.mono;
+        let (now, has_shards) = (cx.now.mono, cx.partitions.shards() > 1);
         let is_busy =
             now < mem::replace(&mut self.busy_until, now.plus_ms(Bound::SubscriptionLeaseMs.get()));
-        let Some(view) = cx.view.get().filter(|_| is_busy) else {
+        let Some(view) =
+            cx.view.get().filter(|view| is_busy && (has_shards || !view.members.is_empty()))
+        else {
             return;
         };
-        for &node in view.members.keys().filter(|&&node| node != view.me && view.reaches(node)) {
+        for node in reachable(cx) {
             let lease = self.by_node.entry(node).or_default();
             if lease.announced.is_none() && lease.renew_at <= now {
                 let has_ended = Mono(0) < lease.until && lease.until <= now;
@@ -110,9 +113,9 @@ impl Leases {
                 );
             }
         }
-        if self.by_node.len() >= view.members.len() {
-            self.by_node
-                .retain(|node, lease| view.members.contains_key(node) || lease.announced.is_some());
+        if self.by_node.len() > view.members.len() + 1 {
+            let is_member = |node: &NodeId| *node == view.me || view.members.contains_key(node);
+            self.by_node.retain(|node, lease| is_member(node) || lease.announced.is_some());
         }
     }
 
@@ -121,6 +124,7 @@ impl Leases {
         let is_unwanted = |lease: &Lease, notice: &Notice| {
             matches!(notice, Notice::Publish { channel, .. } | Notice::KeyEvent { channel, .. }
                 if !lease.filter.may_match(channel))
+                || matches!(notice, Notice::Batch(_))
         };
         let valid = self.by_node.iter().filter(|(_, lease)| now < lease.until);
         let nodes =

@@ -7,6 +7,7 @@
 //! | `groups` | lets transactions across partitions that wait for one key share a commit |
 //! | `blocking` | makes one attempt of a blocking command, and waits |
 //! | `broadcast` | takes published messages and scripts to every shard of every node |
+//! | `sequencer` | gives published messages one order at all subscribers |
 //! | `functions`, `receivers` | fetch the libraries and counts of subscribers that scripts need |
 //! | `listing` | scans the keys that a script lists |
 //! | `leases`, `filter` | find the nodes that have no subscriber for a message |
@@ -22,6 +23,7 @@ mod leases;
 mod listing;
 mod receivers;
 mod scripts;
+mod sequencer;
 mod subscriptions;
 mod transaction;
 
@@ -48,6 +50,7 @@ pub(crate) struct Redis {
     scripts: Scripts,
     functions: functions::Functions,
     leases: leases::Leases,
+    sequencing: sequencer::Sequencing,
     groups: groups::Lines,
     /// `None` while no client tracks keys.
     pub(crate) tracking: Option<Box<Tracking>>,
@@ -64,6 +67,7 @@ impl Redis {
             groups: groups::Lines::new(),
             tracking: None,
             leases: leases::Leases::default(),
+            sequencing: sequencer::Sequencing::default(),
         }
     }
 
@@ -96,12 +100,12 @@ impl Redis {
         // The rest of the request serves as a template for its parts.
         let op = std::mem::replace(&mut request.op, Op::Count { bucket: BucketId::default() });
         let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
-        if let Command::Broadcast(broadcast) = &*command {
+        if let Command::Broadcast(broadcast) = *command {
             if broadcast.notices == [Notice::AwaitTracking] {
                 let tracking = self.tracking.get_or_insert_default();
                 return tracking.await_leases(cx, origin, request.left_ms);
             }
-            return BroadcastOp::begin(cx, self, origin, broadcast, request.left_ms);
+            return self.broadcast(cx, origin, broadcast, &request);
         }
         let Command::Transaction(transaction) = *command else {
             unreachable!("the caller matched it")

@@ -17,6 +17,8 @@ pub(crate) struct Subscriptions {
     topics: BTreeMap<Subscriber, BTreeSet<Topic>>,
     /// The shell takes these after every turn.
     deliveries: Vec<Delivery>,
+    /// The subscribers whose connections the shell must close.
+    pub(crate) disconnected: Vec<Subscriber>,
     pub(crate) publishing: Publishing,
     pub(crate) grants: Grants,
 }
@@ -111,6 +113,14 @@ impl Subscriptions {
             |all: &BTreeSet<Topic>| all.iter().all(|topic| is_sentinel_topic(topic.name()));
         let others = self.topics.iter().filter(|(_, all)| !is_sentinel(all));
         others.map(|(&subscriber, _)| subscriber).collect()
+    }
+
+    /// Ends the subscriptions of everyone who may have missed a message or got one out of order.
+    pub(super) fn disconnect_all(&mut self) {
+        for subscriber in self.subscribers() {
+            self.change(subscriber, Change::Leave);
+            self.disconnected.push(subscriber);
+        }
     }
 
     pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {

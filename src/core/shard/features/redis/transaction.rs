@@ -17,8 +17,8 @@ use crate::redis::eval::{Effect, Environment, Keyspace, Stop};
 use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script, trace};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
+use crate::shard::features::Redis;
 use crate::shard::features::spanning::batches::EarlierBatchOp;
-use crate::shard::features::{BroadcastOp, Redis};
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::batch;
 use crate::shard::replication::convergent::block::Block;
@@ -555,10 +555,9 @@ impl TransactionOp {
         let notices: Vec<Notice> = published.chain(self.notices.drain(..)).collect();
         if !notices.is_empty() {
             let broadcast = Broadcast { scope: Scope::Cluster, notices };
-            let left_ms = self.deadline.left_ms(cx.now.mono).max(GRACE_MS);
-            if BroadcastOp::begin(cx, redis, cx.origin_of(self.id, BROADCAST), &broadcast, left_ms)
-                .is_ok()
-            {
+            self.request.left_ms = self.deadline.left_ms(cx.now.mono).max(GRACE_MS);
+            let origin = cx.origin_of(self.id, BROADCAST);
+            if redis.broadcast(cx, origin, broadcast, &self.request).is_ok() {
                 self.stage = Stage::Publishing(result);
                 return Some(self);
             }
