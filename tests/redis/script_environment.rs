@@ -46,6 +46,26 @@ fn a_script_counts_the_subscribers_of_all_nodes_and_takes_effect_once() {
 }
 
 #[test]
+fn a_script_counts_the_subscribers_of_a_channel_that_is_random_or_named_after_the_time() {
+    let nodes = cluster(3, 1);
+    let (mut client, mut subscriber) = (nodes[0].resp(), nodes[1].resp());
+    subscriber.say("PSUBSCRIBE *");
+    for channel in ["math.random(1e9)", "redis.call('time')[2]"] {
+        for keys in KEYS {
+            let script = format!("EVAL return(redis.call('publish',{channel},'')) {keys}");
+            assert_eq!(replies(&mut client, &script), "1", "{script}");
+        }
+    }
+    // Each run learns one count, and only then names the next channel.
+    let mut second = nodes[2].resp();
+    second.say("PSUBSCRIBE *");
+    let chain = b"redis.call('incr','a') \
+        for i=1,20 do if redis.call('publish',i,'') ~= 2 then break end end";
+    assert_eq!(text(&client.call(&[b"EVAL", chain, b"1", b"a"])), "ERR");
+    assert_eq!(replies(&mut client, "GET a"), "nil");
+}
+
+#[test]
 fn info_in_a_transaction_describes_the_node_of_the_connection() {
     for node in &cluster(3, 1) {
         let port = format!("tcp_port:{}", node.addr().rsplit(':').next().unwrap());

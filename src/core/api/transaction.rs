@@ -85,6 +85,8 @@ pub(crate) enum RelocationAction {
 pub(crate) struct Receivers {
     pub(crate) counts: BTreeMap<Bytes, i64>,
     pub(crate) rounds: u8,
+    /// The result of TIME in microseconds and the random seed, if all further runs share them.
+    pub(crate) fixed: Option<(u64, u64)>,
 }
 
 /// The keys of a bucket, each with its type and its expiry time.

@@ -4,6 +4,10 @@
 //! shards. So a run that uses the result of a PUBLISH is dropped, with a fault that names the
 //! channels. The coordinator counts their subscribers, and sends the script again with the counts.
 //! A script that discards the result runs once.
+//!
+//! If a run names other channels than the one before, they may be random or come from TIME. The
+//! coordinator then fixes both for all further runs. A script that still finds new channels is
+//! refused after [`ROUNDS_MAX`] rounds.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +16,8 @@ use bytes::Bytes;
 use crate::api::transaction::Receivers;
 use crate::api::{Fault, Rerun};
 
-/// A script may name other channels in each run. After so many rounds, a new one counts as empty.
-const ROUNDS_MAX: u8 = 3;
+/// A script may name other channels in each run. After so many rounds, it is refused.
+const ROUNDS_MAX: u8 = 8;
 /// The most bytes of channel names that one round counts.
 const NAME_BYTES_MAX: usize = 256 * 1024;
 
@@ -31,9 +35,8 @@ impl Audience {
     }
 
     pub(super) fn count(&mut self, channel: &Bytes) -> i64 {
-        let known = self.known.counts.get(channel).copied();
-        if known.is_some() || self.known.rounds >= ROUNDS_MAX {
-            return known.unwrap_or(0);
+        if let Some(&count) = self.known.counts.get(channel) {
+            return count;
         }
         if self.name_bytes < NAME_BYTES_MAX && self.uncounted.insert(channel.clone()) {
             self.name_bytes += channel.len();
@@ -42,10 +45,21 @@ impl Audience {
         1
     }
 
+    /// What TIME returns to the first command, in microseconds, if that is fixed.
+    pub(super) fn fixed_time_us(&self) -> Option<u64> {
+        self.known.fixed.map(|(time_us, _)| time_us)
+    }
+
     /// Fails if the run has used a count that it did not have.
     pub(super) fn check(&self) -> Result<(), Fault> {
         if self.uncounted.is_empty() {
             return Ok(());
+        }
+        if self.known.rounds >= ROUNDS_MAX {
+            return Err(super::aborted(String::from(
+                "the script uses the result of PUBLISH, and its channels keep changing; pass them \
+                 in ARGV",
+            )));
         }
         Err(Rerun::UncountedSubscribers(self.uncounted.iter().cloned().collect()).into_fault())
     }

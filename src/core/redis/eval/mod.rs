@@ -101,7 +101,7 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
         keyspace.trace = Some(Box::default());
     }
     if let Some(known) = &transaction.receivers {
-        keyspace.audience = Some(Box::new(Audience::new(known)));
+        keyspace.set_receivers(known);
     }
     let result = if transaction.has_script && transaction.is_run() {
         let result = keyspace.meter().within(TURN_STEPS, || run_statements(keyspace, transaction));

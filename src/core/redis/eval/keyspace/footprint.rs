@@ -55,9 +55,11 @@ impl Keyspace<'_> {
         let is_quick = self.meter().within(TURN_STEPS, || work(self)).is_some();
         // So little was left that a reconnaissance has skipped no steps.
         const { assert!(2 * TURN_STEPS < TRANSACTION_STEPS_MAX) };
+        // The fixed time of one script is not that of the next.
+        self.audience = None;
         self.environment.time_us = self.time_us().saturating_add(1);
         (self.statement, self.published_bytes) = (0, 0);
-        (self.scope, self.audience, self.listed) = (None, None, Listed::default());
+        (self.scope, self.listed) = (None, Listed::default());
         let footprint = self.footprint.take().expect("it was set above");
         let accesses = footprint.0.into_iter().map(|(key, earlier)| {
             let state = self.keys.get_mut(&key).expect("a used key is loaded");

@@ -22,6 +22,7 @@ use super::{BulkBudget, Cursor, Effect, Meter, Stop, Stored};
 use crate::api::access::scope::AccessScope;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{PageSource, Paged};
+use crate::api::transaction::Receivers;
 use crate::api::transaction::Transaction;
 use crate::api::{Expiry, Fault, PlacedBucket, Rejection};
 use crate::causality::has_expired;
@@ -340,7 +341,17 @@ impl<'k> Keyspace<'k> {
     /// The time that TIME returns. It stands still within a script, as in Redis 7.2.
     pub(super) fn time_us(&self) -> u64 {
         let Environment { unix_ms, time_us, .. } = self.environment;
-        time_us.max(unix_ms.saturating_mul(1_000)).saturating_add(self.statement as u64)
+        let fixed_us = self.audience.as_deref().and_then(Audience::fixed_time_us);
+        let first_us = fixed_us.unwrap_or(time_us.max(unix_ms.saturating_mul(1_000)));
+        first_us.saturating_add(self.statement as u64)
+    }
+
+    /// Takes what the coordinator has found out for a script that counts subscribers.
+    pub(super) fn set_receivers(&mut self, known: &Receivers) {
+        self.audience = Some(Box::new(Audience::new(known)));
+        if let Some((_, seed)) = known.fixed {
+            self.random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        }
     }
 
     /// The subscribers that the published message with this index will reach.

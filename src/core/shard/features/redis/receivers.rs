@@ -2,6 +2,7 @@
 //! `redis/receivers.rs` has the evaluator's side.
 
 use bytes::Bytes;
+use rand::RngExt;
 
 use super::functions::own_reply;
 use super::{BroadcastOp, Redis, TransactionOp};
@@ -55,6 +56,11 @@ impl Operation for ReceiversOp {
         let receivers = transaction.receivers.get_or_insert_default();
         receivers.counts.extend(channels.into_iter().zip(sums));
         receivers.rounds += 1;
+        // Most scripts need one round, and those keep the time of the run that takes effect.
+        if receivers.rounds > 1 && receivers.fixed.is_none() {
+            let time_us = cx.clocks.script_time_us(cx.now, transaction.statements.len());
+            receivers.fixed = Some((time_us, cx.random.random()));
+        }
         let fault = TransactionOp::begin(cx, redis, origin, request, transaction).err()?;
         cx.abort(origin, fault)
     }
