@@ -192,6 +192,8 @@ pub enum Notice {
         about: (BucketId, Bytes),
         channel: Bytes,
         message: Bytes,
+        /// The time of an expiry, which two nodes may both report.
+        expiry_ms: Option<u64>,
     },
     /// Answer: the filter of all subscriptions, on which this shard may rely for a while
     /// (`shard/features/redis/leases.rs`).

@@ -41,6 +41,10 @@ pub(crate) struct KeyEvent {
     pub(crate) name: Cow<'static, str>,
     /// The letter of its class.
     pub(crate) class: char,
+    /// For `expired`, when the key became absent. That tells two reports of one expiry apart from
+    /// two expiries. Such an event is never stored.
+    #[serde(skip)]
+    pub(crate) expiry_ms: Option<u64>,
 }
 
 impl EventFlags {
@@ -86,7 +90,7 @@ impl fmt::Display for EventFlags {
 impl KeyEvent {
     /// An event that a key of any type can have, such as `del`.
     pub(crate) fn generic(key: &Key, name: &'static str) -> Self {
-        Self { key: key.clone(), name: name.into(), class: 'g' }
+        Self { key: key.clone(), name: name.into(), class: 'g', expiry_ms: None }
     }
 
     /// An event of the class of a type.
@@ -99,11 +103,11 @@ impl KeyEvent {
             Kind::SortedSet => 'z',
             Kind::Stream => 't',
         };
-        Self { key: key.clone(), name: name.into(), class }
+        Self { key: key.clone(), name: name.into(), class, expiry_ms: None }
     }
 
-    pub(crate) fn expired(key: Key) -> Self {
-        Self { key, name: "expired".into(), class: 'x' }
+    pub(crate) fn expired(key: Key, at_ms: u64) -> Self {
+        Self { key, name: "expired".into(), class: 'x', expiry_ms: Some(at_ms) }
     }
 }
 

@@ -3,7 +3,8 @@
 //! - U1: a subscriber gets only messages of its topic that were published, each at most once.
 //! - U2: a message reaches as many subscribers as PUBLISH reports, and in a healthy cluster all.
 //! - U3: the publisher also sets keys with a TTL, each once. A subscriber hears only `set`,
-//!   `expire` and `expired` for them, and in a healthy cluster with right clocks each once.
+//!   `expire` and `expired` for them, the last never twice, and in a healthy cluster with right
+//!   clocks each once.
 //! - U5: the messages of PUBLISH reach a connected subscriber in the order of their replies.
 //!
 //! TCP never duplicates a frame and the simulated network may. So for keyspace events and scripts,
@@ -138,6 +139,7 @@ impl PubSub {
                 let is_whole = is_calm && since_us < sent_us && io.is_connected(client);
                 let is_possible = |it: &String| ["expire", "expired", "set"].contains(&it.as_str());
                 if !heard.iter().all(is_possible)
+                    || heard.iter().filter(|it| *it == "expired").count() > 1
                     || is_whole && !may_repeat && heard != ["expire", "expired", "set"]
                 {
                     io.truth.violate(NOTIFIED, format!("client {client} got {heard:?} for {key}"));

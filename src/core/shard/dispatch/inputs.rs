@@ -150,6 +150,7 @@ impl Features {
         self.observers.with(cx, |cx, observers| {
             notifications::run(cx, &mut observers.notifier, &mut self.redis);
         });
+        self.consensus.client.start_submitted(cx);
         self.run_loopback(cx);
         self.sweeper.take_news(cx);
         self.observers.catch_up(cx);
@@ -233,6 +234,7 @@ impl Features {
         self.observers.with(cx, |cx, observers| {
             notifications::run(cx, &mut observers.notifier, &mut self.redis);
         });
+        self.consensus.client.start_submitted(cx);
         self.anti_entropy.on_timer(cx, &self.ring);
         self.content_check.on_timer(cx);
         self.hints.on_timer(cx);

@@ -10,6 +10,7 @@ mod content_check;
 mod cost;
 mod disk_queue;
 mod expired;
+mod expired_events;
 mod feed;
 pub(super) mod harness;
 mod hints;

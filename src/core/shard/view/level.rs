@@ -7,7 +7,7 @@
 use super::ShardView;
 use crate::api::{Consistency, Mode, Request};
 use crate::cluster::Layout;
-use crate::hash::PartitionId;
+use crate::hash::{BucketId, PartitionId};
 
 /// How many replicas a request asks for, whatever the size of the replica set.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,7 @@ impl Demand {
             && matches!(self.level, Consistency::Sloppy | Consistency::Quorum | Consistency::Strict)
     }
 
-    /// Whether blocked clients and published messages keep the order of one Redis server.
+    /// Whether blocked clients, messages and expiries keep the order of one Redis server.
     pub(crate) fn keeps_redis_order(self) -> bool {
         matches!(self.level, Consistency::Strict | Consistency::All)
     }
@@ -99,6 +99,12 @@ impl Demand {
         let by_level = self.level.required(replicas);
         self.number.map_or(by_level, |number| usize::from(number).min(replicas))
     }
+}
+
+/// Whether the event `expired` waits until the consensus log has deleted the key.
+pub(crate) fn announces_expiry_by_log(layout: &Layout, bucket: BucketId) -> bool {
+    let level = layout.buckets.policy(bucket).map(|policy| policy.level).unwrap_or_default();
+    Demand::at(level).keeps_redis_order() && !layout.is_convergent(bucket)
 }
 
 /// Turns `local` and `each` into `quorum` where they add nothing to it: without sites, and where

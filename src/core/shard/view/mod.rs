@@ -17,7 +17,7 @@ use crate::causality::NodeId;
 use crate::cluster::{Layout, Phase, RefusedRequests, View};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::protocol::{Nack, describe_refusal, overloaded};
-pub(crate) use level::{Demand, resolve_level};
+pub(crate) use level::{Demand, announces_expiry_by_log, resolve_level};
 pub(crate) use plan::{Facts, Path, is_ordered_change, plan_at_leader};
 pub(crate) use quorum::Quorum;
 pub(crate) use replica_set::{KeyPlacement, REPLICA_SET_MAX, ReplicaSet, Routing};

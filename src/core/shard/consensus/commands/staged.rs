@@ -201,11 +201,10 @@ impl Workspace {
         self.put_pages(
             pages.map(|(id, page)| (id, page.map(|bytes| StoredPage::decode(id, bytes)))),
         );
+        let merge = |write| (self.partition, self.merge_staged(write, corrupt));
+        let dots = writes.into_iter().map(merge).collect();
         self.add_key_events(key_events);
-        Ok(writes
-            .into_iter()
-            .map(|write| (self.partition, self.merge_staged(write, corrupt)))
-            .collect())
+        Ok(dots)
     }
 
     fn merge_staged(&mut self, write: StagedWrite, corrupt: &BTreeSet<Key>) -> Dot {

@@ -31,6 +31,7 @@ use crate::redis::eval::{BulkBudget, Effect, Environment, Keyspace, Stored};
 use crate::redis::notifications::KeyEvent;
 use crate::shard::consensus::page_cache::WrittenPages;
 use crate::shard::protocol::ReplicaItem;
+use crate::shard::view::announces_expiry_by_log;
 use crate::time::Hlc;
 
 /// The approximate overhead of a key or a value in an entry, and the size of a dot, in bytes.
@@ -491,8 +492,22 @@ impl Workspace {
         dot
     }
 
+    /// Adds the event `expired` if a key has only expired values, which this entry will remove.
+    #[inline]
+    pub(crate) fn note_expiry(&mut self, key: &Key) {
+        if let Some(events) = &mut self.key_events
+            && !self.written.contains_key(key)
+            && let Some(at_ms) = self.objects.get(key).and_then(Object::absent_at_ms)
+            && at_ms <= self.unix_ms
+            && self.layout.as_ref().is_some_and(|it| announces_expiry_by_log(it, key.bucket))
+        {
+            events.push(KeyEvent::expired(key.clone(), at_ms));
+        }
+    }
+
     /// Gives the next dot to a key.
     pub(super) fn next_dot(&mut self, key: &Key) -> (Dot, &mut Object) {
+        self.note_expiry(key);
         self.last.seq += 1;
         self.written.get_or_insert_with(key.clone(), || Vec::with_capacity(1)).push(self.last);
         let object = self.objects.get_mut(key).expect("a key is read before it is written");

@@ -52,7 +52,7 @@ impl Leader {
         self.deletions = evaluation.end_requests(env);
         let Ok(Some(mut reply)) = result else { return AtOnce::Declined };
         self.requests.on_pages_written(evaluation.seal_pages(env));
-        let key_events = evaluation.take_key_events();
+        let key_events = evaluation.take_key_events(&waiter.job.task);
         if let (Some(entry), _) =
             evaluation.finish(env, self.proposer.term.id_after(head), &mut self.requests.intents)
             && !self.proposer.decide_alone(env, replica, head, &entry, &[])

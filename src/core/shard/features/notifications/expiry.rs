@@ -1,29 +1,48 @@
-//! The event `expired`. Expiry is not a write, so every replica keeps a timer for each key that
-//! will become absent, and the first reachable one of the replica set publishes the event.
+//! The event `expired`. Every replica keeps a timer for each key that will become absent.
+//!
+//! When a timer is due, the first reachable replica has the consensus log read the key. The leader
+//! deletes it if it has expired, and announces that (`consensus/commands/workspace.rs`). So a
+//! replica that has missed a renewal reports nothing. Every replica asks again while it still has
+//! the value, so an event survives the failure of the first.
 //!
 //! Unlike the purge schedule, this one is exact: every put moves or cancels the timer of its token.
-//! So a put that finds its timer due has replaced an expired value, which is announced then.
+//! So a plain write that finds its timer due has replaced an expired value before the log could,
+//! and its leader announces that. If both do, the receivers drop the second event.
+//!
+//! In a convergent bucket, or one with a weaker level, the first reachable replica publishes the
+//! event by itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Notifier;
-use crate::api::Cause;
+use super::{Notifier, nobody};
+use crate::api::{Cause, Op, Request};
 use crate::hash::{Key, Token};
 use crate::limits::{EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS};
 use crate::marks::sometimes;
 use crate::redis::notifications::KeyEvent;
 use crate::seq::Seq;
-use crate::shard::calls::{Context, Reader};
+use crate::shard::calls::{Context, Reader, log_requests};
 use crate::shard::replica::partition::schedule::Schedule;
 use crate::shard::replica::{Lookup, Record};
+use crate::shard::view::announces_expiry_by_log;
 use crate::time::Mono;
+
+/// The pause before a replica asks the log about an expired value that it still has, in
+/// milliseconds.
+const RETRY_MS: u64 = 1_000;
+/// The keys that a shard asks about at a time, so that a mass expiry leaves the logs to clients.
+const ASKED_MAX: usize = 512;
 
 #[derive(Debug, Default)]
 pub(crate) struct Expiries {
     /// When each token's key becomes absent, in milliseconds since the Unix epoch.
     due: Schedule,
-    /// Tokens that are due, and whose records are being read from disk.
-    cold: BTreeMap<Token, u64>,
+    /// Tokens that were due and may still have their value, with the time of its expiry. Each is in
+    /// `cold`, or in `due` for the next attempt.
+    overdue: BTreeMap<Token, u64>,
+    /// Those whose records are being read from disk.
+    cold: BTreeSet<Token>,
+    asked: BTreeMap<Token, Mono>,
     /// The puts that the timers do not reflect yet.
     puts: Vec<Put>,
     next_check: Option<Mono>,
@@ -37,6 +56,9 @@ struct Put {
     absent_at_ms: Option<u64>,
     /// Whether the put comes straight from a write, and not from a repair or a copy.
     is_fresh: bool,
+    /// Whether it is a plain write that this replica has led.
+    is_own: bool,
+    is_purge: bool,
 }
 
 impl Expiries {
@@ -50,15 +72,23 @@ impl Expiries {
     pub(crate) fn stage(&mut self, record: &Record) {
         let (key, absent_at_ms) = (&record.key, record.object.absent_at_ms());
         let has_timer = || {
-            self.due.contains(key.token)
-                || self.cold.contains_key(&key.token)
-                || !self.puts.is_empty()
+            self.due.contains(key.token) || self.cold.contains(&key.token) || !self.puts.is_empty()
         };
         if !key.bucket.is_internal() && (absent_at_ms.is_some() || has_timer()) {
             let is_fresh = matches!(record.cause, Cause::Led | Cause::Write)
                 && record.object.dots().any(|dot| record.dots.contains(&dot));
-            self.puts.push(Put { key: key.clone(), absent_at_ms, is_fresh });
+            let is_own =
+                record.cause == Cause::Led && !record.dots.iter().any(|dot| dot.actor.is_log());
+            let is_purge = record.cause == Cause::Expiry;
+            self.puts.push(Put { key: key.clone(), absent_at_ms, is_fresh, is_own, is_purge });
         }
+    }
+
+    fn forget(&mut self, token: Token) {
+        self.due.remove(token);
+        self.overdue.remove(&token);
+        self.cold.remove(&token);
+        self.asked.remove(&token);
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -92,17 +122,22 @@ pub(super) fn on_puts(cx: &Context<'_>, notifier: &mut Notifier) {
     else {
         return;
     };
-    for Put { key, absent_at_ms, is_fresh } in puts {
+    for Put { key, absent_at_ms, is_fresh, is_own, is_purge } in puts {
         let expiries = expiries(notifier, cx.now.unix_ms).expect("it had puts");
-        let before = expiries.due.time_of(key.token).or_else(|| expiries.cold.remove(&key.token));
-        expiries.due.remove(key.token);
-        let was_due = before.is_some_and(|at_ms| at_ms <= unix_ms);
-        let is_news = |&at_ms: &u64| at_ms > unix_ms || is_fresh && before != Some(at_ms);
-        if let Some(at_ms) = absent_at_ms.filter(is_news) {
+        let before = expiries.overdue.get(&key.token).copied().or(expiries.due.time_of(key.token));
+        if absent_at_ms == before {
+            continue;
+        }
+        expiries.forget(key.token);
+        if let Some(at_ms) = absent_at_ms.filter(|&at_ms| at_ms > unix_ms || is_fresh) {
             expiries.due.insert(key.token, at_ms);
         }
-        if was_due {
-            publish(cx, notifier, Seq(0), key);
+        let Some(at_ms) = before.filter(|&at_ms| at_ms <= unix_ms) else { continue };
+        // A purge comes first only if the log has been unavailable for a minute.
+        let is_source =
+            if uses_log(cx, &key) && !is_purge { is_own } else { is_first(cx, key.token) };
+        if is_source {
+            publish(notifier, Seq(0), key, at_ms);
         }
     }
 }
@@ -110,61 +145,85 @@ pub(super) fn on_puts(cx: &Context<'_>, notifier: &mut Notifier) {
 /// Examines one slice of the keys whose timers are due, and plans the next check.
 pub(super) fn on_timer(cx: &mut Context<'_>, notifier: &mut Notifier) {
     let now = cx.now;
+    if let Some(expiries) = expiries(notifier, now.unix_ms)
+        && expiries.next_check.is_none_or(|at| at <= now.mono)
+    {
+        expiries.asked.retain(|_, until| now.mono < *until);
+    }
     for _ in 0..EXPIRED_RECORDS_MAX {
-        let Some(token) = expiries(notifier, cx.now.unix_ms)
-            .and_then(|expiries| expiries.due.take_due(now.unix_ms))
+        let Some(expiries) = expiries(notifier, now.unix_ms) else { return };
+        let Some(at_ms) = expiries.due.earliest().filter(|_| expiries.asked.len() < ASKED_MAX)
         else {
             break;
         };
-        examine(cx, notifier, token);
+        let Some(token) = expiries.due.take_due(now.unix_ms) else { break };
+        let at_ms = *expiries.overdue.entry(token).or_insert(at_ms);
+        // The other replicas give the first one time, and read nothing meanwhile.
+        if is_first(cx, token) || at_ms + RETRY_MS <= now.unix_ms {
+            examine(cx, notifier, token);
+        } else {
+            expiries.due.insert(token, at_ms + RETRY_MS);
+        }
     }
-    let Some(expiries) = expiries(notifier, cx.now.unix_ms) else { return };
+    let Some(expiries) = expiries(notifier, now.unix_ms) else { return };
     // The interval is capped, because the wall clock may jump.
     let left_ms = |at_ms: u64| at_ms.saturating_sub(now.unix_ms).clamp(1, EXPIRY_CHECK_MS);
-    expiries.next_check = expiries.due.earliest().map(|at_ms| now.mono.plus_ms(left_ms(at_ms)));
+    let next = expiries.due.earliest().map(|at_ms| now.mono.plus_ms(left_ms(at_ms)));
+    // Frequent turns must not put off the check of `asked` for ever.
+    let planned = expiries.next_check.filter(|&at| now.mono < at);
+    expiries.next_check = next.map(|next| planned.map_or(next, |at| at.min(next)));
 }
 
 /// Resumes with a token whose record was just read from disk.
 pub(crate) fn on_fetched(cx: &mut Context<'_>, notifier: &mut Notifier, token: Token) {
     on_puts(cx, notifier);
-    if expiries(notifier, cx.now.unix_ms)
-        .is_some_and(|expiries| expiries.cold.remove(&token).is_some())
-    {
+    if expiries(notifier, cx.now.unix_ms).is_some_and(|expiries| expiries.cold.remove(&token)) {
         examine(cx, notifier, token);
     }
 }
 
 /// Reads the key of a token that is due, since a timer knows only the token.
 fn examine(cx: &mut Context<'_>, notifier: &mut Notifier, token: Token) {
-    if !is_publisher(cx, token) {
-        return;
-    }
-    let (mut found, unix_ms) = (Vec::new(), cx.now.unix_ms);
+    let (mut found, now) = (Vec::new(), cx.now);
     cx.table.page(token, token, 1, &mut found);
+    let due_ms = expiries(notifier, now.unix_ms).and_then(|it| it.overdue.remove(&token));
     for entry in found {
         let (read, depends_on) = cx.loader.read(cx.table, &entry, Reader::Notifications);
-        let expiries = expiries(notifier, cx.now.unix_ms).expect("it had a timer");
+        let expiries = expiries(notifier, now.unix_ms).expect("it had a timer");
         match read {
             Some((key, Lookup::Found(object))) => match object.absent_at_ms() {
-                Some(at_ms) if at_ms > unix_ms => expiries.due.insert(token, at_ms),
-                Some(_) => publish(cx, notifier, depends_on, key),
-                None => {}
+                Some(at_ms) if at_ms > now.unix_ms => expiries.due.insert(token, at_ms),
+                Some(at_ms) if uses_log(cx, &key) => {
+                    expiries.overdue.insert(token, at_ms);
+                    expiries.due.insert(token, now.unix_ms + RETRY_MS);
+                    let (origin, get) = (nobody(cx), Request::new(Op::Get { key }));
+                    if log_requests::submit_keyed(cx, origin, get).is_ok() {
+                        expiries.asked.insert(token, now.mono.plus_ms(RETRY_MS));
+                    }
+                }
+                Some(at_ms) if is_first(cx, token) => publish(notifier, depends_on, key, at_ms),
+                Some(_) | None => {}
             },
-            Some((_, Lookup::Cold)) => drop(expiries.cold.insert(token, unix_ms)),
+            Some((_, Lookup::Cold)) => {
+                expiries.overdue.extend(due_ms.map(|at_ms| (token, at_ms)));
+                expiries.cold.insert(token);
+            }
             Some((_, Lookup::Absent | Lookup::Unknown)) | None => {}
         }
     }
 }
 
-fn publish(cx: &Context<'_>, notifier: &mut Notifier, depends_on: Seq, key: Key) {
-    if is_publisher(cx, key.token) {
-        sometimes!("an expired key was announced");
-        notifier.push(depends_on, KeyEvent::expired(key));
-    }
+fn publish(notifier: &mut Notifier, depends_on: Seq, key: Key, at_ms: u64) {
+    sometimes!("an expired key was announced");
+    notifier.push(depends_on, KeyEvent::expired(key, at_ms));
+}
+
+fn uses_log(cx: &Context<'_>, key: &Key) -> bool {
+    cx.view.layout().is_some_and(|layout| announces_expiry_by_log(layout, key.bucket))
 }
 
 /// Whether this node is the first replica of a token that it can reach.
-fn is_publisher(cx: &Context<'_>, token: Token) -> bool {
+fn is_first(cx: &Context<'_>, token: Token) -> bool {
     let Some(layout) = cx.view.layout() else { return false };
     let mut replicas = layout.replica_set(token.partition(layout.partitions)).iter().copied();
     replicas.find(|&node| cx.view.is_me(node) || cx.view.reaches(node)) == cx.view.me()

@@ -2,9 +2,8 @@
 //!
 //! Each event has one source. For a write, the source is the node that led it, at the moment when
 //! it is acknowledged: `replication/key_events.rs` names the events of plain writes, and
-//! `redis/eval/keyspace/journal.rs` those of the log. For an expiry it is the first reachable
-//! replica (`expiry.rs`). Events then travel as a broadcast, one for each turn, and so arrive at
-//! most once.
+//! `redis/eval/keyspace/journal.rs` those of the log. `expiry.rs` has the sources of `expired`.
+//! Events then travel as a broadcast, one for each turn, and so arrive at most once.
 //!
 //! Invariants: an event leaves only when the put that it reports is durable. Keys of internal
 //! buckets have no events. With the setting off, nothing is kept or scheduled.
@@ -120,14 +119,20 @@ pub(crate) fn run(cx: &mut Context<'_>, notifier: &mut Notifier, redis: &mut Red
     redis.subscriptions.publishing.has_dropped |= std::mem::take(&mut notifier.has_overflowed);
     loop {
         let broadcast = Broadcast { scope: Scope::Cluster, notices: take_notices(cx, notifier) };
-        let Some(node) = cx.view.me().filter(|_| !broadcast.notices.is_empty()) else { return };
+        if broadcast.notices.is_empty() {
+            return;
+        }
         sometimes!("keyspace events were published");
-        // Nothing waits for the answer, so its call belongs to no operation.
-        let id = cx.operations.open();
-        let origin = Origin::Peer { node, call: cx.operations.call(id, 0) };
+        let origin = nobody(cx);
         BroadcastOp::begin(cx, redis, origin, &broadcast, BROADCAST_TIMEOUT_MS)
             .expect("there are notices only with a layout");
     }
+}
+
+/// The origin of a request whose answer nothing waits for. Its call belongs to no operation.
+fn nobody(cx: &mut Context<'_>) -> Origin {
+    let id = cx.operations.open();
+    cx.origin_of(id, 0)
 }
 
 /// Takes the next durable events from the queue, as the notices of one broadcast.
@@ -138,7 +143,7 @@ fn take_notices(cx: &mut Context<'_>, notifier: &mut Notifier) -> Vec<Notice> {
     while bytes < BROADCAST_BYTES
         && let Some((_, event)) = notifier.queue.pop_front_if(|(seq, _)| *seq <= durable)
     {
-        let KeyEvent { key, name, .. } = event;
+        let KeyEvent { key, name, expiry_ms, .. } = event;
         let Some(label) = layout.and_then(|layout| label(layout, key.bucket)) else { continue };
         let name = Bytes::copy_from_slice(name.as_bytes());
         for (letter, kind, subject, message) in
@@ -149,7 +154,7 @@ fn take_notices(cx: &mut Context<'_>, notifier: &mut Notifier) -> Vec<Notice> {
                     [format!("__{kind}@{label}__:").as_bytes(), subject].concat().into();
                 bytes += channel.len() + message.len() + key.bytes.len();
                 let (about, message) = ((key.bucket, key.bytes.clone()), message.clone());
-                notices.push(Notice::KeyEvent { about, channel, message });
+                notices.push(Notice::KeyEvent { about, channel, message, expiry_ms });
             }
         }
     }

@@ -67,7 +67,12 @@ impl Redis {
             Notice::Publish { channel, message } => {
                 self.subscriptions.publish(channel, message, None) as u64
             }
-            Notice::KeyEvent { about, channel, message } => {
+            Notice::KeyEvent { channel, message, expiry_ms: Some(at_ms), .. }
+                if self.subscriptions.repeats_expiry(channel, message, *at_ms) =>
+            {
+                0
+            }
+            Notice::KeyEvent { about, channel, message, .. } => {
                 self.subscriptions.publish(channel, message, Some(about)) as u64
             }
             Notice::CountSubscribers(channel) => self.subscriptions.count(channel) as u64,

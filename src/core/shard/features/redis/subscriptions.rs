@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::leases::Grants;
-use crate::hash::BucketId;
+use crate::hash::{BucketId, Fingerprint};
 use crate::redis::Glob;
 use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber, Topic, is_sharded};
 use crate::redis::sentinel::{is_sentinel_channel, is_sentinel_topic};
+
+/// The `expired` events in each of the two generations that a shard remembers.
+const EXPIRIES_MAX: usize = 16 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
@@ -19,6 +22,8 @@ pub(crate) struct Subscriptions {
     deliveries: Vec<Delivery>,
     /// The subscribers whose connections the shell must close.
     pub(crate) disconnected: Vec<Subscriber>,
+    /// Fingerprints of the recent `expired` events, in a newer and an older generation.
+    expiries: [BTreeSet<u64>; 2],
     pub(crate) publishing: Publishing,
     pub(crate) grants: Grants,
 }
@@ -78,6 +83,22 @@ impl Subscriptions {
             });
         }
         receivers
+    }
+
+    /// Whether the subscribers have already heard of an expiry. If not, remembers it.
+    pub(super) fn repeats_expiry(&mut self, channel: &Bytes, message: &Bytes, at_ms: u64) -> bool {
+        if self.receivers(channel) == 0 {
+            return false;
+        }
+        let mut event = Fingerprint::default();
+        for part in [&channel[..], message, &at_ms.to_le_bytes()] {
+            event.add(part);
+        }
+        let (event, [newer, older]) = (event.finish(), &mut self.expiries);
+        if newer.len() >= EXPIRIES_MAX {
+            *older = std::mem::take(newer);
+        }
+        !newer.insert(event) || older.contains(&event)
     }
 
     /// The subscriptions that a message would match.

@@ -123,8 +123,22 @@ impl<'a> Evaluation<'a> {
     }
 
     /// The keyspace events of the request that has just run.
-    pub(crate) fn take_key_events(&mut self) -> Vec<KeyEvent> {
-        self.workspace.key_events.as_mut().map(std::mem::take).unwrap_or_default()
+    pub(crate) fn take_key_events(&mut self, task: &Task) -> Vec<KeyEvent> {
+        if self.workspace.key_events.is_none() {
+            return Vec::new();
+        }
+        // `finish` deletes the expired values that the request has only seen.
+        for key in task.keys().filter(|key| self.seen.contains_key(key)) {
+            self.workspace.note_expiry(key);
+        }
+        let mut events = self.workspace.key_events.replace(Vec::new()).unwrap_or_default();
+        // Prepared writes have replaced their keys before those could expire.
+        if task.step().is_some_and(|step| {
+            matches!(step.action, Action::Resolve(_) | Action::Commit { part: None, .. })
+        }) {
+            events.retain(|event| event.expiry_ms.is_none());
+        }
+        events
     }
 
     /// Turns the written pages into records, and returns the records. No request may follow.
