@@ -293,6 +293,10 @@ bugs! {
     OrderedOnlyByKey = "ordered-only-by-key",
     /// A scan skips a partition in which just one replica of its quorum has no keys. Q1.
     ScanTrustsEmptyReplica = "scan-trusts-empty-replica",
+    /// A cut does not check that its reports are of one instant.
+    CutCollectsOnce = "cut-collects-once",
+    /// KEYS lists the keys that its pages find, instead of those at its cut.
+    ListingIgnoresSnapshot = "listing-ignores-snapshot",
     /// A flush deletes a string that was set after it began.
     FlushDeletesLaterSet = "flush-deletes-later-set",
     /// A flush spares an old value that was changed after it began. K1.

@@ -10,7 +10,9 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::{Bytes, BytesMut};
 use peerage_core::api::access::scope::{AccessScope, forbidden};
-use peerage_core::api::{Access, AccessChange, Denial, Fault, Reply, Request, Role, Tokens};
+use peerage_core::api::{
+    Access, AccessChange, Denial, Fault, Reply, Request, Role, Tokens, Variation,
+};
 use peerage_core::cluster::ring::Status;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use peerage_core::wire::stats::RequestCounters;
@@ -324,7 +326,9 @@ impl Backend {
 
     async fn submit(&self, request: Box<Request>) -> Result<Box<Reply>, Problem> {
         let shards = &self.shared.shards;
-        let mailbox = &shards[self.submitted.fetch_add(1, Ordering::Relaxed) % shards.len()];
+        let turn = self.submitted.fetch_add(1, Ordering::Relaxed);
+        let needs_one_shard = request.variation == Some(Variation::AtOneInstant);
+        let mailbox = &shards[if needs_one_shard { 0 } else { turn % shards.len() }];
         mailbox.room(INBOX_BYTES_MAX).await;
         let (is_write, weight) = (request.op.is_write(), request.op.bytes());
         let (sender, receiver) = oneshot::channel();

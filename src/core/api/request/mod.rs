@@ -67,6 +67,9 @@ pub enum Variation {
     /// [`Op::Count`] takes only the partitions whose first reachable replica is this node, unless
     /// the cluster has a primary.
     OwnSlots,
+    /// At `strict`, the pages of an [`Op::Scan`] list the names of one instant. They must begin at
+    /// cursor 0, go to one shard, and pass each cursor on unchanged.
+    AtOneInstant,
 }
 
 impl Request {

@@ -13,6 +13,7 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::available::AvailableRequests;
+use super::cuts::Cuts;
 use super::health::NodeHealth;
 use super::held::HeldRequests;
 use super::latency::Latency;
@@ -89,6 +90,7 @@ shared_state! {
     submitted: VecDeque<LogRequest>,
     queues: WaitQueues,
     held: HeldRequests,
+    cuts: Cuts,
     available: AvailableRequests,
     loader: Loader,
     loopback: Loopback,

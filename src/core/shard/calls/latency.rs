@@ -148,7 +148,7 @@ impl Latency {
         self.last_full == Some(node) && self.is_avoided(node, now)
     }
 
-    pub(super) fn avoided(&self, now: Mono) -> Vec<NodeId> {
+    pub(crate) fn avoided(&self, now: Mono) -> Vec<NodeId> {
         self.avoided.keys().copied().filter(|&node| self.is_avoided(node, now)).collect()
     }
 

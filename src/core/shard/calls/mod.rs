@@ -4,6 +4,7 @@ pub(crate) mod abridger;
 pub(crate) mod available;
 pub(crate) mod collector;
 pub(crate) mod context;
+pub(crate) mod cuts;
 pub(crate) mod health;
 pub(crate) mod held;
 pub(crate) mod latency;

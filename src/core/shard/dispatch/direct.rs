@@ -129,7 +129,9 @@ impl Shard {
     ) -> Result<(), Declined> {
         let partition = self.direct_partition(key)?;
         let mut cx = self.shared.context(now, table, out);
-        let has_room = super::disk_queue::has_room(&cx) && cx.may(Duty::StoreValues);
+        let has_room = super::disk_queue::has_room(&cx)
+            && cx.may(Duty::StoreValues)
+            && cx.cuts.pause.end().is_none();
         if !has_room || cx.partitions.stream.wants_key_events || cx.view.merge_rule(key).is_some() {
             return Err(Declined);
         }

@@ -35,7 +35,7 @@ use crate::shard::replication::read::count;
 use crate::shard::replication::ring::fence;
 use crate::shard::replication::{
     AntiEntropy, BatchLocks, ContentCheck, Hints, Ownership, Pages, Ring, SharedReads, Sweeper,
-    batch, expiry, holds, ownership, relay, serve,
+    batch, cut, expiry, holds, ownership, relay, serve,
 };
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
@@ -228,6 +228,7 @@ impl Features {
             self.consensus.client.start_submitted(cx);
         }
         self.reads.review(cx);
+        cut::replica::on_timer(cx);
         self.bootstrap.on_timer(cx);
         expiry::on_timer(cx);
         self.sweeper.on_timer(cx);
@@ -329,7 +330,8 @@ impl Features {
             Message::Listing(message) => self.pages.begin_listing(cx, from, *message),
             Message::Content(message) => compare::on_request(cx, from, &message),
             Message::Survey(survey) => {
-                serve::survey::on_request(cx, &self.anti_entropy, from, &survey);
+                let has_batch = self.locks.len() > 0;
+                serve::survey::on_message(cx, &mut self.anti_entropy, from, *survey, has_batch);
             }
             Message::Tracking(message) => {
                 self.redis.tracking.get_or_insert_default().on_message(cx, from, *message);

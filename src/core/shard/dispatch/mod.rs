@@ -30,6 +30,7 @@ use crate::search::Job;
 use crate::shard::calls::Operations;
 use crate::shard::calls::available::AvailableRequests;
 use crate::shard::calls::context::{Shared, SpanningCounts, TurnBudget};
+use crate::shard::calls::cuts::Cuts;
 use crate::shard::calls::health::NodeHealth;
 use crate::shard::calls::held::HeldRequests;
 use crate::shard::calls::latency::Latency;
@@ -101,13 +102,15 @@ impl Shard {
         for (token, expiry_ms) in recovered.expiring {
             partitions.expiring.schedule_expiry(token, expiry_ms);
         }
+        let start = random.random();
         let shared = Shared {
             id: shard,
             memory: MemoryBudget::default(),
             view: ShardView::default(),
             partitions,
             clocks: Clocks::default(),
-            operations: Operations::new(shard, random.random()),
+            operations: Operations::new(shard, start),
+            cuts: Cuts::new(start),
             random,
             submitted: VecDeque::new(),
             queues: WaitQueues::default(),
@@ -220,6 +223,7 @@ impl Shard {
             self.shared.queues.behind.deadline(),
             self.shared.queues.unaccepted.deadline(),
             self.shared.held.deadline,
+            self.shared.cuts.deadline(),
             self.features.disk_queue.deadline(),
             self.shared.partitions.expiring.deadline(),
             self.features.observers.notifier.deadline(),

@@ -22,6 +22,7 @@ use crate::shard::features::flush::FlushOp;
 use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, conversion};
 use crate::shard::protocol::{CallId, Nack, Origin, Seq, Ticket};
 use crate::shard::replication::convergent::chunks::reading;
+use crate::shard::replication::cut::{CutOp, bucket_of};
 use crate::shard::replication::dedup::outcome::OutcomeOp;
 use crate::shard::replication::read::count::CountOp;
 use crate::shard::replication::write::pre_read::Asked;
@@ -48,6 +49,9 @@ impl Features {
         }
         if self.bootstrap.is_awaited {
             return self.bootstrap.wait(cx, ticket, request);
+        }
+        if cx.cuts.pause.delays(&request, cx.now.mono) {
+            return cx.cuts.pause.push(ticket, request, cx.now.mono);
         }
         if let Op::Conditional(command) = &request.op
             && let Command::Flush(flush) = &**command
@@ -76,6 +80,9 @@ impl Features {
         }
         let has_id = request.request_id.is_some();
         let done = match self.consensus.plan(cx, &request) {
+            Path::Plain | Path::PlainAfterLog if let Some(bucket) = bucket_of(&request) => {
+                CutOp::begin(cx, Origin::Client(ticket), bucket, request)
+            }
             Path::Plain => self.begin_plain(cx, ticket, request),
             path @ (Path::Log | Path::LogOrPlain | Path::PlainAfterLog) => {
                 routing::begin(cx, ticket, request, path, begin_after_log)

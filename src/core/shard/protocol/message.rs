@@ -418,6 +418,8 @@ pub enum PageOf {
     /// Like `Replica`, for only the token at the scan's cursor. Corrupt records are omitted, so
     /// that two corrupt replicas can repair each other; an absent key implies nothing.
     Token,
+    /// The names that the scan's bucket has in the snapshot with this id (`replication/cut/`).
+    Snapshot(CallId),
 }
 
 /// A replica's answer to a read.

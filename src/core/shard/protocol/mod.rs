@@ -7,6 +7,7 @@ pub(crate) mod confirm;
 pub(crate) mod consensus;
 pub(crate) mod content_check;
 pub(crate) mod copies;
+pub(crate) mod cut;
 pub(crate) mod faults;
 mod io;
 pub(crate) mod ledger;

@@ -5,6 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::ShardId;
+use super::cut::{Collect, Contents, CutNotice};
 use super::message::{CallId, Message, Route};
 use crate::causality::{Cutoff, PartitionClock};
 use crate::hash::{BucketId, PartitionId};
@@ -22,16 +23,19 @@ pub(crate) enum Body {
     Ask { shard: u16, partitions: Range<u32>, subject: Subject },
     /// A report on each partition that the shard can serve, and how many shards its node has.
     Answer { reports: Vec<Report>, shards: u16 },
+    /// For the cut that the call names. It gets no answer. Without a shard it is for all of them.
+    Notice { shard: Option<u16>, notice: CutNotice },
 }
 
 /// What a survey is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Subject {
     Bucket(BucketId),
     /// The records of all buckets.
     Records,
     Clocks,
     Cutoff,
+    Cut(Box<Collect>),
 }
 
 /// What one replica says about one partition.
@@ -56,12 +60,14 @@ pub(crate) enum Finding {
     /// The replica's clock, and when it last found all other replicas equal.
     Clock(Box<(PartitionClock, u64)>),
     Cutoff(Box<Cutoff>),
+    Contents(Contents),
 }
 
 impl SurveyMessage {
     pub(crate) fn route(&self) -> Route {
         match self.body {
             Body::Ask { shard, .. } => Route::Shard(ShardId(shard)),
+            Body::Notice { shard, .. } => Route::Shard(ShardId(shard.unwrap_or(0))),
             Body::Answer { .. } => Route::Shard(self.call.shard()),
         }
     }

@@ -3,6 +3,7 @@
 pub(crate) mod clocks;
 mod forgotten;
 pub(crate) mod forwards;
+pub(crate) mod key_snapshots;
 pub(crate) mod memory;
 pub(crate) mod partition;
 mod rate_limit;

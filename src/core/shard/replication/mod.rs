@@ -4,6 +4,7 @@ pub(crate) mod anti_entropy;
 pub(crate) mod batch;
 pub(crate) mod content_check;
 pub(crate) mod convergent;
+pub(crate) mod cut;
 pub(crate) mod dedup;
 pub(crate) mod expiry;
 pub(crate) mod hints;

@@ -8,6 +8,7 @@ mod bulk_repair;
 mod collector;
 mod content_check;
 mod cost;
+mod cut;
 mod disk_queue;
 mod expired;
 mod expired_events;

@@ -103,7 +103,10 @@ fn scans_and_counts_do_not_fail_over_from_one_busy_replica_to_another() {
             world.run();
             world.sent.clear();
             world.nodes[1..].iter_mut().for_each(|node| node.message_cost_us = cost_us);
-            burst(&mut world, |_| Request::new(op.clone()));
+            burst(&mut world, |_| Request {
+                level: Consistency::Quorum,
+                ..Request::new(op.clone())
+            });
             sent(&world, "other")
         });
         assert!(idle > 0 && 10 * busy <= 11 * idle, "{busy} when busy, and {idle} when idle");

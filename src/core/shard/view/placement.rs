@@ -88,6 +88,12 @@ impl ShardView {
         number..number + 1
     }
 
+    /// The partitions that may have keys of any of these buckets.
+    pub(crate) fn partitions_of_all(&self, buckets: &[BucketId]) -> std::ops::Range<u32> {
+        let used = buckets.iter().map(|&bucket| self.partitions_of(bucket));
+        used.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end)).unwrap_or(0..0)
+    }
+
     fn layout_with_changes(&self) -> Option<&Layout> {
         self.layout().filter(|layout| !layout.extension.partitioning.changed.is_empty())
     }

@@ -843,6 +843,13 @@ impl Walk {
         Self { wraps: true, ..self }
     }
 
+    /// Makes a scan from cursor 0 list the keys of one instant, if its level is `strict`.
+    #[must_use]
+    pub(super) fn at_one_instant(mut self) -> Self {
+        self.template.variation = (self.scan.cursor == Token(0)).then_some(Variation::AtOneInstant);
+        self
+    }
+
     /// Ends the scan after the keys of token `last`.
     #[must_use]
     pub(super) fn up_to(self, last: Token) -> Self {

@@ -467,7 +467,11 @@ impl<'a> Parser<'a> {
     fn walk(&self, wanted: Option<usize>, body: Body) -> Result<Call, Fault> {
         let scan = self.scan_of(1, false)?;
         let template = self.request(Op::Count { bucket: scan.bucket })?;
-        let call = Call::walk(Walk::new(template, scan, wanted), self.answer(body)?);
+        let mut walk = Walk::new(template, scan, wanted);
+        if matches!(body, Body::AllKeys | Body::Count) {
+            walk = walk.at_one_instant();
+        }
+        let call = Call::walk(walk, self.answer(body)?);
         Ok(call.matching(self.pattern()?.as_deref()))
     }
 

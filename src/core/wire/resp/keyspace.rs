@@ -70,7 +70,7 @@ impl Planner {
     ) -> Result<Call, Refusal> {
         let pattern = check::filter(arguments.bytes(1))?;
         let scan = Scan { pattern, ..whole_bucket(arguments.bucket.id(), Token(0)) };
-        let walk = walk(scan, Some(usize::MAX), session);
+        let walk = walk(scan, Some(usize::MAX), session).at_one_instant();
         Ok(Call::walk(walk, self.answer(Body::Keys)).matching(Some(arguments.at(1))))
     }
 
@@ -79,7 +79,7 @@ impl Planner {
         if session.access.has_prefixes() {
             let (wanted, body) =
                 if is_narrowed { (Some(usize::MAX), Body::Size) } else { (None, Body::Counted) };
-            let walk = walk(whole_bucket(bucket, Token(0)), wanted, session);
+            let walk = walk(whole_bucket(bucket, Token(0)), wanted, session).at_one_instant();
             return Call::walk(walk, self.answer(body));
         }
         let variation = is_narrowed.then_some(Variation::OwnSlots);

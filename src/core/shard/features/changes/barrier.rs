@@ -20,8 +20,8 @@ use crate::api::{FUNCTIONS_BUCKET, databases};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, PartitionId};
 use crate::shard::calls::Context;
-use crate::shard::protocol::changes::Envelope;
-use crate::shard::replica::{Condition, Duty};
+use crate::shard::replica::{Condition, Duty, Partition};
+use crate::shard::replication::AntiEntropy;
 
 /// The events of each partition that a feed must deliver.
 #[derive(Debug, Default)]
@@ -87,22 +87,8 @@ impl FeedBarrier {
 
     /// Asks the other replicas of this shard's partitions for the events that it lacks.
     pub(crate) fn ask_for_missing(cx: &mut Context<'_>) {
-        if cx.is(Condition::Stalled) {
-            return;
-        }
-        let view = cx.view;
-        let served = cx
-            .partitions
-            .iter()
-            .filter(|owned| owned.may(Duty::ServeFeed) && view.serves(owned.id()));
-        let clocks: Vec<_> =
-            served.map(|owned| (owned.id(), owned.newest(), owned.clock().clone())).collect();
-        for (id, depends_on, clock) in clocks {
-            for node in view.holders(id) {
-                if !view.is_me(node) && view.reaches(node) {
-                    cx.send(depends_on, node, Envelope::Repair(id, clock.clone()).into());
-                }
-            }
+        for id in cx.partitions.iter().map(Partition::id).collect::<Vec<_>>() {
+            AntiEntropy::ask_for_recent(cx, id);
         }
     }
 

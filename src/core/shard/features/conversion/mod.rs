@@ -17,6 +17,7 @@ use crate::hash::BucketId;
 use crate::shard::calls::Context;
 use crate::shard::replica::{Condition, Duty};
 use crate::shard::replication::batch::replay::BatchLogSearchOp;
+use crate::shard::replication::cut::CutOp;
 use crate::shard::replication::{CountOp, Hints, ReadOp, ScanOp};
 use crate::shard::view::ShardView;
 pub(crate) use driver::on_view;
@@ -58,7 +59,8 @@ pub(crate) fn amend_census(
 fn is_read(cx: &Context<'_>, bucket: BucketId) -> bool {
     let mut buckets = (cx.operations.iter().map(ReadOp::bucket))
         .chain(cx.operations.iter().map(ScanOp::bucket))
-        .chain(cx.operations.iter().map(CountOp::bucket));
+        .chain(cx.operations.iter().map(CountOp::bucket))
+        .chain(cx.operations.iter().flat_map(CutOp::buckets).copied());
     buckets.any(|read| read == bucket)
 }
 

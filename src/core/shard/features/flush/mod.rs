@@ -273,7 +273,8 @@ impl FlushOp {
             if read.level == Consistency::Available {
                 read.level = if self.is_degraded { Consistency::One } else { Consistency::Sloppy };
             }
-            let (partitions, demand) = (self.partitions(cx), Demand::of_read(&read));
+            let (partitions, demand) =
+                (cx.view.partitions_of_all(&self.flush.buckets), Demand::of_read(&read));
             let question = Question { subject: Subject::Cutoff, partitions, demand };
             let deadline = Deadline::after(cx.now.mono, read.left_ms);
             if let Some(survey) = Survey::begin(cx, self.id, question, deadline) {
@@ -287,15 +288,9 @@ impl FlushOp {
         self.delete(cx, Deletes { queued, ..Deletes::default() })
     }
 
-    /// The partitions that may have keys of the buckets.
-    fn partitions(&self, cx: &Context<'_>) -> std::ops::Range<u32> {
-        let used = self.flush.buckets.iter().map(|&bucket| cx.view.partitions_of(bucket));
-        used.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end)).unwrap_or(0..0)
-    }
-
     /// Returns whether every partition has a cutoff.
     fn take_cutoffs(&mut self, cx: &Context<'_>, survey: &Survey) -> bool {
-        let partitions = self.partitions(cx);
+        let partitions = cx.view.partitions_of_all(&self.flush.buckets);
         for reports in partitions.clone().filter_map(|number| survey.quorum(cx.view, number)) {
             let mut joined = Cutoff::default();
             for report in &reports {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use crate::api::RequestId;
 use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
-use crate::hash::Token;
+use crate::hash::{BucketId, Token};
 use crate::limits::SCAN_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::consensus::{EntryId, LogEntry};
@@ -67,6 +67,13 @@ impl Doubt {
         (self.is_total || self.entry.as_deref().is_some_and(is_open))
             && owned.may(Duty::Vote)
             && owned.clock().newest_log_actor().is_some()
+    }
+
+    /// Whether the replica is in doubt about a key of these buckets.
+    pub(crate) fn concerns_buckets(&self, owned: &Partition, buckets: &[BucketId]) -> bool {
+        let mut items = self.entry.iter().flat_map(|entry| entry.items.iter());
+        self.concerns(owned, None)
+            && (self.is_total || items.any(|item| buckets.contains(&item.key.bucket)))
     }
 
     /// Whether the replica acknowledges no write until it has its vote back, even if the log has

@@ -41,6 +41,8 @@ pub(crate) mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
+
 use super::{Condition, Duty, Record, Table};
 use crate::api::Cause;
 use crate::bounds::Bound;
@@ -48,7 +50,7 @@ use crate::causality::{
     Actor, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
     fill_from_siblings, reconcile, strip,
 };
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{REFUSED_BUCKET, ReplicaItem, Seq, Witness};
@@ -141,6 +143,8 @@ pub(crate) struct Partition {
     pub(crate) tentative: TentativeWrites,
     pub(crate) dropped: DroppedHeads,
     pub(crate) undo: UndoLog,
+    /// How often each bucket was written since the shard took the partition over, for cuts.
+    writes: SmallVec<[(BucketId, u32); 2]>,
     /// The ring epoch in which this shard took the partition over.
     pub(crate) since: u32,
 }
@@ -302,6 +306,23 @@ impl Partition {
         if self.has_lost_context(token) {
             self.renewed.insert(token);
         }
+    }
+
+    /// Counts a put, unless it only removes what no read shows.
+    #[inline]
+    fn count_write(&mut self, Record { key, cause, .. }: &Record) {
+        if key.bucket.is_internal() || matches!(cause, Cause::Expiry | Cause::Notes) {
+            return;
+        }
+        match self.writes.iter_mut().find(|(bucket, _)| *bucket == key.bucket) {
+            Some((_, count)) => *count = count.wrapping_add(1),
+            None => self.writes.push((key.bucket, 1)),
+        }
+    }
+
+    /// A number that changes with every write to a bucket.
+    pub(crate) fn writes_to(&self, bucket: BucketId) -> u32 {
+        self.writes.iter().find(|(other, _)| *other == bucket).map_or(0, |&(_, count)| count)
     }
 
     /// Records that the replica at index `member` has exactly this replica's events.

@@ -17,6 +17,7 @@ use crate::hash::{PartitionId, Token};
 use crate::prefetch;
 use crate::shard::protocol::Seq;
 use crate::shard::protocol::ledger::Ledger;
+use crate::shard::replica::key_snapshots::KeySnapshots;
 use crate::shard::replica::{
     Batch, Duty, Group, Partition, Record, Records, StoredVote, Table, WriteIdentity,
 };
@@ -32,6 +33,7 @@ pub(crate) struct Partitions {
     /// The purge schedule for all stored records.
     pub(crate) expiring: ExpirySchedule,
     pub(crate) stream: ChangeStream,
+    pub(crate) key_snapshots: KeySnapshots,
     /// `None` while no client tracks keys.
     pub(crate) recent: Option<Box<RecentChanges>>,
     pub(crate) chunked: Owners,
@@ -209,6 +211,9 @@ impl Partitions {
             if record.object.is_void() {
                 deleted.push(record.key.token);
             }
+            if !self.key_snapshots.is_empty() {
+                self.key_snapshots.before_put(table, &record.key);
+            }
             self.expiring.track(record);
             if let Some(recent) = &mut self.recent {
                 recent.on_put(record);
@@ -220,6 +225,7 @@ impl Partitions {
             owned.dot_log.track(record, round, &mut spare);
             owned.track_garbage(&record.key, &record.object);
             owned.record_put(record.key.token);
+            owned.count_write(record);
             if let Some(comparison) = &mut owned.comparison {
                 comparison.touch(&record.key, record.cause);
             }

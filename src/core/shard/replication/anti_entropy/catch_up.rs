@@ -1,12 +1,14 @@
-//! Anti-entropy on demand: a replica for which the Paxos log or a backup waits is sent what it
-//! lacks at once.
+//! Anti-entropy on demand: a replica for which the Paxos log, a cut or a backup waits is sent what
+//! it lacks at once.
 
 use super::key_compare::Scope;
 use super::push::PushOp;
 use super::{AntiEntropy, Pair};
 use crate::causality::PartitionClock;
+use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
+use crate::shard::protocol::changes::Envelope;
 use crate::shard::protocol::{Message, Seq};
 use crate::shard::replica::{Condition, Duty};
 
@@ -14,6 +16,27 @@ use crate::shard::replica::{Condition, Duty};
 const MERGE_ATTEMPTS_MAX: u8 = 4;
 
 impl AntiEntropy {
+    /// Asks the other holders of a partition for the recent writes that this replica lacks.
+    pub(crate) fn ask_for_recent(cx: &mut Context<'_>, id: PartitionId) {
+        let view = cx.view;
+        let owned = cx.partitions.able_to(Duty::ServeFeed, id).filter(|_| view.serves(id));
+        let Some(owned) = owned.filter(|_| !cx.is(Condition::Stalled)) else { return };
+        let (depends_on, clock) = (owned.newest(), owned.clock().clone());
+        for node in view.holders(id) {
+            if !view.is_me(node) && view.reaches(node) {
+                cx.send(depends_on, node, Envelope::Repair(id, clock.clone()).into());
+            }
+        }
+    }
+
+    /// Asks them for the older writes too.
+    pub(crate) fn catch_up(&mut self, cx: &mut Context<'_>, id: PartitionId) {
+        Self::ask_for_recent(cx, id);
+        let mut others = cx.view.holders(id);
+        others.retain(|node| !cx.view.is_me(*node) && cx.view.reaches(*node));
+        self.ask_for_clocks(cx, id, &others);
+    }
+
     /// Compares keys with a replica whatever the clocks say, once for each set of holders. Returns
     /// whether that is finished.
     pub(crate) fn merge_keys(&mut self, cx: &mut Context<'_>, pair: Pair) -> bool {

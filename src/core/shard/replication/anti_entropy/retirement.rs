@@ -56,7 +56,7 @@ impl AntiEntropy {
 
     /// Exchanges clocks with those of `holders` that were not just asked, if all can be reached.
     /// Returns whether it has asked any.
-    fn ask_for_clocks(
+    pub(super) fn ask_for_clocks(
         &mut self,
         cx: &mut Context<'_>,
         id: PartitionId,

@@ -1,4 +1,5 @@
-//! COUNT and DBSIZE: the number of live keys, summed over all partitions.
+//! The number of live keys, summed over all partitions. At `strict`, COUNT and DBSIZE use a cut
+//! instead (`replication/cut/`).
 //!
 //! Each replica maintains its counts, so no records are read. Among the replicas that the
 //! consistency level requires, the one with the most events wins, and ties go to the larger count.
@@ -27,7 +28,7 @@ use crate::shard::protocol::{CallId, Message, Nack, Origin, Seq};
 use crate::shard::replica::Duty;
 use crate::shard::replication::holds::blame;
 use crate::shard::replication::serve::survey::live_keys;
-use crate::shard::view::Demand;
+use crate::shard::view::{Demand, ShardView};
 use crate::time::Mono;
 
 /// Maximum partitions queried at once.
@@ -72,6 +73,11 @@ pub(crate) fn on_count(
         None => (None, 0, Seq(0)),
     };
     cx.send(depends_on, from, Message::CountReply { call, count, events });
+}
+
+/// Whether the slot map of the Redis Cluster port names this node as the master of a partition.
+pub(crate) fn is_first_reachable(view: &ShardView, partition: PartitionId) -> bool {
+    view.replicas(partition).iter().copied().find(|&node| view.reaches(node)) == view.me()
 }
 
 impl Operation for CountOp {
@@ -158,8 +164,7 @@ impl CountOp {
         if request.variation == Some(Variation::OwnSlots) && !cx.view.has_primary() {
             partitions.retain(|&number| {
                 let id = PartitionId(u16::try_from(number).expect("it numbers a partition"));
-                cx.view.replicas(id).iter().copied().find(|&node| cx.view.reaches(node))
-                    == cx.view.me()
+                is_first_reachable(cx.view, id)
             });
         }
         let id = cx.operations.open();

@@ -32,6 +32,19 @@ impl<A> PartitionQuery<A> {
         Ok(Self { partition, replica_set, demand, replicas: Collector::new(order, deadline) })
     }
 
+    /// A question to any one of `sources`, which are tried in their order.
+    pub(super) fn of_any(
+        view: &ShardView,
+        number: u32,
+        sources: &[NodeId],
+        deadline: Deadline,
+    ) -> Self {
+        let partition = PartitionId(number.try_into().expect("it numbers a partition"));
+        let order = sources.iter().copied().filter(|&node| view.reaches(node)).collect();
+        let (replica_set, replicas) = (ReplicaSet::new(sources), Collector::new(order, deadline));
+        Self { partition, replica_set, demand: Demand::ONE, replicas }
+    }
+
     /// Asks one more replica. Returns `false` if none is left.
     pub(super) fn ask(&mut self, cx: &mut Context<'_>, message: Message) -> bool {
         let Some(index) = self.replicas.call_next(cx.now.mono) else { return false };

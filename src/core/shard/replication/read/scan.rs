@@ -19,10 +19,13 @@
 //!
 //! A strict page first has the log delete the expired keys that it leaves out (`expired.rs`).
 //!
+//! A scan at a cut reads each partition from the snapshot of one replica (`replication/cut/`).
+//!
 //! If a partition is unavailable or the request times out, the page ends before that partition.
 //! Only a page that made no progress fails.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -37,11 +40,14 @@ use crate::hash::{BucketId, Key, Token};
 use crate::limits::{
     PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX, READ_TIMEOUT_MS, SCAN_TIMEOUT_MS,
 };
+use crate::shard::calls::cuts::Cut;
 use crate::shard::calls::{
     CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Stragglers,
 };
+use crate::shard::protocol::cut::CutNotice;
 use crate::shard::protocol::survey::Subject;
 use crate::shard::protocol::{Message, Origin, PageOf, Ticket};
+use crate::shard::replication::cut::announce;
 use crate::shard::replication::holds::blame;
 use crate::shard::view::{Demand, ShardView};
 use crate::time::Mono;
@@ -66,6 +72,7 @@ pub(crate) struct ScanOp {
     /// The cluster tag that cursors carry.
     cluster_tag: u64,
     conflicts: bool,
+    cut: Option<Arc<Cut>>,
     variation: Option<Variation>,
     /// Whether the reply has the siblings of each key, although `scan` may ask for no payloads.
     shows_siblings: bool,
@@ -194,6 +201,30 @@ impl ScanOp {
         request: Request,
         used: Option<std::ops::Range<u32>>,
     ) -> Result<(), Fault> {
+        let operation = Self::new(cx, origin, request, used)?;
+        cx.start(operation.id, operation, Self::ask_first);
+        Ok(())
+    }
+
+    /// Starts a page of the names that a bucket had at a cut.
+    pub(crate) fn begin_at_cut(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        request: Request,
+        cut: Arc<Cut>,
+    ) -> Result<(), Fault> {
+        let mut operation = Self::new(cx, origin, request, None)?;
+        operation.cut = Some(cut);
+        cx.start(operation.id, operation, Self::ask_first);
+        Ok(())
+    }
+
+    fn new(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        request: Request,
+        used: Option<std::ops::Range<u32>>,
+    ) -> Result<Box<Self>, Fault> {
         let layout = cx.view.require_layout()?;
         let (partitions, cluster_tag) =
             (layout.partitions, layout.cursor_tag(request.op.bucket().unwrap_or_default()));
@@ -225,11 +256,12 @@ impl ScanOp {
         } else {
             request.left_ms
         };
-        let operation = Self {
+        Ok(Box::new(Self {
             id: cx.operations.open(),
             origin,
             cluster_tag,
             conflicts,
+            cut: None,
             variation: request.variation.filter(|_| !conflicts),
             consistency,
             limit,
@@ -253,9 +285,7 @@ impl ScanOp {
             bytes: 0,
             reached: scan.cursor,
             scan,
-        };
-        cx.start(operation.id, Box::new(operation), Self::ask_first);
-        Ok(())
+        }))
     }
 
     fn lists_expired(&self) -> bool {
@@ -285,6 +315,7 @@ impl ScanOp {
         self.density = usize::try_from(median).unwrap_or(usize::MAX);
         self.window = WINDOW_MIN.min(self.useful_window());
         if 2 * occupied <= sampled
+            && self.cut.is_none()
             && !self.deadline.has_passed(Patience::AnyReplica(self.consistency).ends(cx))
         {
             // Twice as many partitions as should fill the page.
@@ -360,17 +391,16 @@ impl ScanOp {
             return Ok(());
         }
         while self.ranges.len() < self.window && self.next < self.end {
-            if self.empty.binary_search(&self.next).is_ok() {
+            let sources = self.cut.as_ref().map(|cut| cut.sources.get(&self.next));
+            if sources == Some(None) || self.empty.binary_search(&self.next).is_ok() {
                 self.next += 1;
                 continue;
             }
-            let query = PartitionQuery::new(
-                cx.view,
-                self.next,
-                self.consistency,
-                &self.silent,
-                self.deadline,
-            )?;
+            let Self { next, consistency, ref silent, deadline, .. } = *self;
+            let query = match sources.flatten() {
+                Some(sources) => PartitionQuery::of_any(cx.view, next, sources, deadline),
+                None => PartitionQuery::new(cx.view, next, consistency, silent, deadline)?,
+            };
             let (first, last) = query.partition.tokens(self.partitions);
             self.ranges.push_back(Range { query, from: first.max(self.reached), last, round: 0 });
             self.next += 1;
@@ -395,7 +425,11 @@ impl ScanOp {
             call: cx.operations.call(self.id, range.index()),
             partition: range.query.partition,
             scan: Scan { cursor: range.from, limit, ..self.scan.clone() },
-            of: if self.conflicts { PageOf::Conflicts } else { PageOf::Bucket },
+            of: match &self.cut {
+                Some(cut) => PageOf::Snapshot(cut.snapshot),
+                None if self.conflicts => PageOf::Conflicts,
+                None => PageOf::Bucket,
+            },
             left_ms: self.deadline.left_ms_ceil(cx.now.mono),
         };
         range.query.ask(cx, message)
@@ -470,7 +504,7 @@ impl ScanOp {
             // A fault may have come in the middle of a block.
             self.items.retain(|(key, _)| key.token < next);
         }
-        let reply = match fault {
+        let mut reply = match fault {
             Some(fault) if next == self.scan.cursor => Reply::Fault(fault),
             Some(_) | None => {
                 let mut items = std::mem::take(&mut self.items);
@@ -489,6 +523,15 @@ impl ScanOp {
                 }
             }
         };
+        if let Some(cut) = self.cut.take() {
+            if let Reply::Page(page) = &mut reply
+                && page.next != DONE
+            {
+                page.next = cx.cuts.keep(cut, page.next, cx.now.mono);
+            } else {
+                announce(cx, cut.id, &CutNotice::Close);
+            }
+        }
         // No durability dependency: every shard, this one too, sends only pages that are durable.
         let Self { origin, deadline, limit, cluster_tag, shows_siblings, .. } = *self;
         let shape = PageShape { limit, cluster_tag, shows_siblings };

@@ -1,9 +1,9 @@
 //! Surveys: one question to each shard of a few nodes, instead of one for each partition.
 //!
-//! A survey is the first stage of a count, of a scan of a sparse bucket, and of VERIFY. It asks
-//! enough nodes for every partition to have a quorum among them. It never fails or retries: a
-//! partition that lacks a quorum of reports, because a replica is silent, rebuilding or in doubt,
-//! is left to its operation, which asks about it separately.
+//! A survey is the first stage of a count, of a scan of a sparse bucket, and of VERIFY, and each
+//! collect of a cut is one. It asks enough nodes for every partition to have a quorum among them.
+//! It never fails or retries: a partition that lacks a quorum of reports, because a replica is
+//! silent, rebuilding or in doubt, is left to its operation.
 
 use std::ops::Range;
 
@@ -31,6 +31,8 @@ const CALLS_MAX: usize = 1 << 16;
 #[derive(Debug)]
 pub(crate) struct Survey {
     id: OperationId,
+    /// The request index of the first call.
+    first_call: usize,
     question: Question,
     /// A node has one call for each of its shards.
     calls: Collector,
@@ -53,8 +55,19 @@ impl Survey {
         question: Question,
         deadline: Deadline,
     ) -> Option<Self> {
-        let is_useful =
-            question.partitions.len() >= PARTITIONS_MIN || question.subject == Subject::Cutoff;
+        Self::begin_from(cx, id, 0, question, deadline)
+    }
+
+    /// The same for an operation that has used the request indexes below `first_call`.
+    pub(crate) fn begin_from(
+        cx: &mut Context<'_>,
+        id: OperationId,
+        first_call: usize,
+        question: Question,
+        deadline: Deadline,
+    ) -> Option<Self> {
+        let is_useful = question.partitions.len() >= PARTITIONS_MIN
+            || matches!(question.subject, Subject::Cutoff | Subject::Cut(_));
         if !cx.view.has_layout() || !is_useful {
             return None;
         }
@@ -62,12 +75,17 @@ impl Survey {
         let mut calls = Collector::new(Vec::new(), deadline);
         calls.wait(cx, Patience::AllOf(&nodes));
         let reports = vec![SmallVec::new(); question.partitions.len()];
-        let mut survey = Self { id, question, calls, reports };
+        let mut survey = Self { id, first_call, question, calls, reports };
         for node in nodes {
             // Nodes usually have equally many shards. An answer says if there are more.
             survey.ask(cx, node, cx.partitions.shards());
         }
         Some(survey)
+    }
+
+    /// The first request index that it has not used.
+    pub(crate) fn next_call(&self) -> usize {
+        self.first_call + self.calls.len()
     }
 
     pub(crate) fn wake(&self) -> Mono {
@@ -83,7 +101,9 @@ impl Survey {
         silent: &mut Stragglers,
     ) -> bool {
         match event {
-            Event::Answer(by, Message::Survey(message)) => self.on_answer(cx, by, message.body),
+            Event::Answer(by, Message::Survey(message)) => {
+                self.on_answer(cx, by.counted_from(self.first_call), message.body);
+            }
             Event::Answer(..) => {}
             Event::Timer if self.calls.is_expired(cx.now.mono) => return true,
             Event::Timer if self.calls.awaits_busy(cx, Work::Page) => self.calls.postpone(cx),
@@ -139,12 +159,14 @@ impl Survey {
     /// Asks those of a node's first `shards` shards that have not been asked.
     fn ask(&mut self, cx: &mut Context<'_>, node: NodeId, shards: u16) {
         let asked = self.calls.iter().filter(|call| call.node == node).count();
-        let Question { subject, ref partitions, .. } = self.question;
+        let Question { ref subject, ref partitions, .. } = self.question;
         // A shard has no partition with a number below its own.
         let useful = (0..shards).take_while(|&shard| u32::from(shard) < partitions.end);
-        for shard in useful.skip(asked).take(CALLS_MAX - self.calls.len()) {
-            let call = cx.operations.call(self.id, self.calls.call(node, cx.now.mono));
-            let body = Body::Ask { shard, partitions: partitions.clone(), subject };
+        for shard in useful.skip(asked).take(CALLS_MAX - self.next_call()) {
+            let index = self.first_call + self.calls.call(node, cx.now.mono);
+            let call = cx.operations.call(self.id, index);
+            let body =
+                Body::Ask { shard, partitions: partitions.clone(), subject: subject.clone() };
             cx.send(Seq(0), node, body.into_message(call));
         }
     }

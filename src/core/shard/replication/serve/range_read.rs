@@ -26,6 +26,7 @@ use crate::shard::protocol::buckets::LOCAL_BUCKETS;
 use crate::shard::protocol::listing::{Body, Listing, ListingMessage};
 use crate::shard::protocol::{CallId, Message, Nack, PageOf, Seq};
 use crate::shard::replica::{Duty, Lookup, Partition};
+use crate::shard::replication::cut::replica::restore_page;
 use crate::shard::replication::write::tentative;
 use crate::time::Mono;
 
@@ -283,7 +284,10 @@ impl Pages {
                 }
                 self.jobs.insert(id, page);
             }
-            Ok(Slice::Full(next)) => answer_page(cx, from, call, Ok((*page, next))),
+            Ok(Slice::Full(next)) => {
+                let answer = page.as_of_snapshot(cx, next).map(|next| (*page, next));
+                answer_page(cx, from, call, answer);
+            }
             Err(why) => answer_page(cx, from, call, Err(why)),
         }
         records
@@ -293,6 +297,23 @@ impl Pages {
 impl Page {
     fn keys(&self) -> usize {
         self.items.len() + self.walk.abridger.as_ref().map_or(0, |abridger| abridger.keys.len())
+    }
+
+    /// Undoes the changes since the snapshot that a complete page is of, if any.
+    fn as_of_snapshot(
+        &mut self,
+        cx: &mut Context<'_>,
+        next: Option<Token>,
+    ) -> Result<Option<Token>, Nack> {
+        let PageOf::Snapshot(id) = self.filter.of else { return Ok(next) };
+        let (_, last) = self.partition.tokens(cx.view.layout().ok_or(Nack::NotOwner)?.partitions);
+        let snapshot = cx.partitions.key_snapshots.get(id, cx.now.mono);
+        let snapshot = snapshot.filter(|it| it.ring_epoch >= self.since).ok_or(Nack::Expired)?;
+        let filter = &self.filter;
+        let is_wanted = |key: &Key| {
+            key.bucket == filter.scan.bucket && filter.takes_name(key.bucket, &key.bytes)
+        };
+        restore_page(snapshot, &mut self.items, (self.first, last), next, is_wanted)
     }
 
     fn is_full(&self) -> bool {
@@ -400,7 +421,7 @@ impl Filter {
 
     /// Whether the page is for a scan that shows no values.
     fn lists_names(&self) -> bool {
-        self.of == PageOf::Bucket && !self.scan.values
+        matches!(self.of, PageOf::Bucket | PageOf::Snapshot(_)) && !self.scan.values
     }
 
     /// Whether the page is for a replica comparison.

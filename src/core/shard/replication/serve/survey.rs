@@ -6,17 +6,29 @@ use crate::shard::calls::Context;
 use crate::shard::protocol::Seq;
 use crate::shard::protocol::survey::{Body, Finding, Report, Subject, SurveyMessage};
 use crate::shard::replica::{Duty, Keys, Partition, has_records};
-use crate::shard::replication::{AntiEntropy, holds};
+use crate::shard::replication::{AntiEntropy, cut, holds};
 use crate::time::Hlc;
 
-/// Reports on the partitions in question that this shard can serve.
-pub(crate) fn on_request(
+/// Reports on the partitions in question that this shard can serve. It `has_batch` while it holds
+/// keys for a batch that other shards may have written already.
+pub(crate) fn on_message(
     cx: &mut Context<'_>,
-    anti_entropy: &AntiEntropy,
+    anti_entropy: &mut AntiEntropy,
     from: NodeId,
-    message: &SurveyMessage,
+    SurveyMessage { call, body }: SurveyMessage,
+    has_batch: bool,
 ) {
-    let Body::Ask { shard, ref partitions, subject } = message.body else { return };
+    let (shard, partitions, subject) = match body {
+        Body::Ask { shard, partitions, subject } => (shard, partitions, subject),
+        Body::Notice { shard, notice } => return cut::replica::on_notice(cx, call, shard, notice),
+        Body::Answer { .. } => return,
+    };
+    if let Subject::Cut(collect) = &subject
+        && shard == cx.id.0
+        && !cut::replica::prepare(cx, anti_entropy, collect)
+    {
+        return;
+    }
     let ring_size = cx.view.layout().map_or(1, |layout| layout.partitions);
     let duty = if subject == Subject::Clocks { Duty::BeSource } else { Duty::ServeReads };
     let keys = if let Subject::Bucket(bucket) = subject { Keys::Of(bucket) } else { Keys::All };
@@ -37,18 +49,25 @@ pub(crate) fn on_request(
             Subject::Records if has_records(cx.table, tokens) => Finding::Records,
             Subject::Bucket(_) | Subject::Records => Finding::Empty,
             Subject::Cutoff => Finding::Cutoff(Box::new(cutoff(cx, owned, time))),
+            Subject::Cut(ref collect) => {
+                Finding::Contents(cut::replica::contents(cx, owned, tokens, collect))
+            }
             Subject::Clocks => {
                 let equal_ms = anti_entropy.equal_ms(cx.view, partition);
                 Finding::Clock(Box::new((owned.clock().clone(), equal_ms)))
             }
         };
-        let is_in_doubt = subject != Subject::Cutoff
-            && (owned.doubt.concerns(owned, None) || holds::delays_read(owned, keys));
+        let is_in_doubt = if let Subject::Cut(collect) = &subject {
+            has_batch || cut::replica::is_in_doubt(owned, collect)
+        } else {
+            subject != Subject::Cutoff
+                && (owned.doubt.concerns(owned, None) || holds::delays_read(owned, keys))
+        };
         reports.push(Report { partition, events: owned.clock().events(), is_in_doubt, finding });
         depends_on = depends_on.max(owned.newest());
     }
     let answer = Body::Answer { reports, shards: cx.partitions.shards() };
-    cx.send(depends_on, from, answer.into_message(message.call));
+    cx.send(depends_on, from, answer.into_message(call));
 }
 
 /// An open vote counts as applied. The values of an intent are no newer than its record.

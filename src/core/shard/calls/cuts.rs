@@ -1,0 +1,183 @@
+//! What a shard remembers of its cuts, and the writes that wait for one (`replication/cut/`).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::api::Request;
+use crate::api::deadline::Deadline;
+use crate::bounds::Bound;
+use crate::causality::NodeId;
+use crate::hash::{BucketId, Token};
+use crate::shard::protocol::{CallId, Ticket};
+use crate::time::Mono;
+
+/// The sets of buckets whose last collect is remembered: each database, and a few more.
+const REMEMBERED_MAX: usize = 24;
+/// The listings that may be between two pages. Each has a number in the free bits of its cursor.
+const LISTINGS_MAX: usize = 1_024;
+const LISTING_NUMBERS: u64 = 2_047;
+/// The writes that may wait at one shard. Further ones go ahead.
+const PAUSED_MAX: usize = 16 * 1024;
+
+#[derive(Debug, Default)]
+pub(crate) struct Cuts {
+    /// Random, so that versions of different starts differ.
+    pub(crate) first_version: u32,
+    pub(crate) pause: WritePause,
+    /// When to look for idle snapshots and listings.
+    pub(crate) next_cleanup: Option<Mono>,
+    last_collects: BTreeMap<Vec<BucketId>, Arc<Collected>>,
+    /// Each with the cursor of its next page, oldest first.
+    listings: VecDeque<(Token, Mono, Arc<Cut>)>,
+    last_listing: u64,
+}
+
+/// The result of one collect.
+#[derive(Debug)]
+pub(crate) struct Collected {
+    pub(crate) ring_epoch: u32,
+    pub(crate) partitions: Range<u32>,
+    pub(crate) replicas: Vec<SmallVec<[ReplicaState; 3]>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReplicaState {
+    pub(crate) node: NodeId,
+    pub(crate) version: u32,
+    /// The replicas of a partition that have the same class have the same keys.
+    pub(crate) class: usize,
+}
+
+/// The keys of some buckets at one instant.
+#[derive(Debug)]
+pub(crate) struct Cut {
+    pub(crate) id: CallId,
+    pub(crate) snapshot: CallId,
+    pub(crate) buckets: Vec<BucketId>,
+    /// For each partition with keys, the replicas whose snapshots have them, the best first.
+    pub(crate) sources: BTreeMap<u32, SmallVec<[NodeId; 3]>>,
+}
+
+/// A period in which a shard starts no write. The gap before the next pause is at least as long.
+#[derive(Debug, Default)]
+pub(crate) struct WritePause {
+    /// The cuts that want the pause, each with its buckets or `None` for all.
+    cuts: BTreeMap<CallId, Option<Vec<BucketId>>>,
+    start: Mono,
+    end: Mono,
+    next_start: Mono,
+    writes: Vec<(Ticket, Box<Request>, Deadline)>,
+}
+
+impl Cuts {
+    pub(crate) fn new(random: u64) -> Self {
+        let first_version = u32::try_from(random >> u32::BITS).expect("half of the bits are left");
+        Self { first_version, ..Self::default() }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.pause.end().into_iter().chain(self.next_cleanup).min()
+    }
+
+    pub(crate) fn last_collect(&self, buckets: &[BucketId]) -> Option<Arc<Collected>> {
+        self.last_collects.get(buckets).cloned()
+    }
+
+    pub(crate) fn remember(&mut self, buckets: &[BucketId], collected: Arc<Collected>) {
+        self.last_collects.insert(buckets.to_vec(), collected);
+        if self.last_collects.len() > REMEMBERED_MAX {
+            self.last_collects.pop_last();
+        }
+    }
+
+    /// Keeps a cut for the page that begins at `next`. Returns the cursor that finds it.
+    pub(crate) fn keep(&mut self, cut: Arc<Cut>, next: Token, now: Mono) -> Token {
+        self.last_listing = self.last_listing % LISTING_NUMBERS + 1;
+        let cursor = Token(next.0 | self.last_listing);
+        if self.listings.len() == LISTINGS_MAX {
+            self.listings.pop_front();
+        }
+        self.listings.push_back((cursor, now, cut));
+        self.plan_cleanup(now);
+        cursor
+    }
+
+    pub(crate) fn take(&mut self, bucket: BucketId, cursor: Token) -> Option<Arc<Cut>> {
+        let mut listings = self.listings.iter();
+        let index = listings.position(|(at, _, cut)| *at == cursor && cut.buckets[0] == bucket)?;
+        self.listings.remove(index).map(|(.., cut)| cut)
+    }
+
+    pub(crate) fn plan_cleanup(&mut self, now: Mono) {
+        self.next_cleanup.get_or_insert(now.plus_ms(Bound::SnapshotIdleMs.get()));
+    }
+
+    /// Returns whether any listing is left.
+    pub(crate) fn drop_idle_listings(&mut self, now: Mono) -> bool {
+        self.listings.retain(|&(_, since, _)| now.ms_since(since) < Bound::SnapshotIdleMs.get());
+        !self.listings.is_empty()
+    }
+}
+
+impl WritePause {
+    /// When the pause ends at the latest; `None` if no cut wants one.
+    #[inline]
+    pub(crate) fn end(&self) -> Option<Mono> {
+        (!self.cuts.is_empty()).then_some(self.end)
+    }
+
+    /// A cut that joins a pause does not make it longer.
+    pub(crate) fn begin(
+        &mut self,
+        cut: CallId,
+        buckets: Option<Vec<BucketId>>,
+        ms: u64,
+        now: Mono,
+    ) {
+        if self.cuts.is_empty() {
+            self.start = now.max(self.next_start);
+            self.end = self.start.plus_ms(ms);
+        }
+        self.cuts.insert(cut, buckets);
+    }
+
+    /// Whether a request must wait. None does if the pause could take half of its time.
+    #[inline]
+    pub(crate) fn delays(&self, request: &Request, now: Mono) -> bool {
+        let covers = |buckets: &Option<Vec<BucketId>>| {
+            let (Some(buckets), Some(bucket)) = (buckets, request.op.bucket()) else {
+                return buckets.is_none();
+            };
+            buckets.contains(&bucket)
+        };
+        !self.cuts.is_empty()
+            && self.start <= now
+            && request.op.is_write()
+            && self.cuts.values().any(covers)
+            && 2 * self.end.ms_since(now) < u64::from(request.left_ms)
+            && self.writes.len() < PAUSED_MAX
+    }
+
+    pub(crate) fn push(&mut self, ticket: Ticket, request: Box<Request>, now: Mono) {
+        let deadline = Deadline::after(now, request.left_ms);
+        self.writes.push((ticket, request, deadline));
+    }
+
+    /// Ends the pause of one cut, or with `None` of all. Returns the writes that may start.
+    pub(crate) fn resume(&mut self, cut: Option<CallId>, now: Mono) -> Vec<(Ticket, Box<Request>)> {
+        let was_wanted = !self.cuts.is_empty();
+        self.cuts.retain(|&other, _| cut.is_some_and(|cut| cut != other));
+        if !was_wanted || !self.cuts.is_empty() {
+            return Vec::new();
+        }
+        self.next_start = self.start.max(now.plus_ms(now.ms_since(self.start)));
+        let resume = |(ticket, mut request, deadline): (Ticket, Box<Request>, Deadline)| {
+            request.left_ms = deadline.left_ms(now);
+            (ticket, request)
+        };
+        self.writes.drain(..).map(resume).collect()
+    }
+}

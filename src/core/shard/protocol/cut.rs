@@ -1,0 +1,48 @@
+//! What the surveys of a cut ask and report (`replication/cut/`).
+
+use serde::{Deserialize, Serialize};
+
+use super::message::CallId;
+use crate::hash::{BucketId, PartitionId};
+
+/// One question for the state of some buckets in all their partitions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Collect {
+    pub(crate) cut: CallId,
+    pub(crate) buckets: Vec<BucketId>,
+    /// The id under which the shard keeps a snapshot of the keys that it reports on.
+    pub(crate) snapshot: Option<CallId>,
+    /// The partitions that are stuck: their replicas differ, or still have a lock.
+    pub(crate) stuck: Vec<PartitionId>,
+}
+
+/// What one replica has of those buckets in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Contents {
+    /// Changes with every write to the buckets, and with every start of the node.
+    pub(crate) version: u32,
+    /// The digest of the partition's clock; `None` if no key of the buckets is stored.
+    pub(crate) clock: Option<u64>,
+    pub(crate) keys: u64,
+    /// Whether corruption may have cost the replica some keys.
+    pub(crate) is_damaged: bool,
+}
+
+/// What the coordinator of a cut tells every shard. A lost notice costs only time or memory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CutNotice {
+    /// Holds back new writes to these buckets, or with `None` to any, for at most `ms`.
+    Pause {
+        buckets: Option<Vec<BucketId>>,
+        ms: u64,
+    },
+    Resume,
+    /// Resumes the writes, and closes the snapshot.
+    Close,
+}
+
+impl Contents {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys == 0 && !self.is_damaged
+    }
+}

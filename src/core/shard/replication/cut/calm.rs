@@ -1,0 +1,216 @@
+//! Decides which partitions of a collect are calm.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::causality::NodeId;
+use crate::hash::PartitionId;
+use crate::ordering::OrderBy;
+use crate::planted::{Bug, planted};
+use crate::shard::calls::cuts::{Collected, ReplicaState};
+use crate::shard::protocol::cut::Contents;
+use crate::shard::protocol::survey::Finding;
+use crate::shard::replication::read::survey::Survey;
+use crate::shard::view::{Quorum, ShardView};
+
+/// Why a partition is not calm, the gravest last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Obstacle {
+    Changed,
+    InDoubt,
+    Different,
+    NoMajority,
+}
+
+/// A calm partition with keys, if only expired ones, and the replicas to list them, the best first.
+#[derive(Debug)]
+pub(super) struct Sources {
+    pub(super) partition: PartitionId,
+    pub(super) keys: u64,
+    pub(super) nodes: SmallVec<[NodeId; 3]>,
+}
+
+#[derive(Debug)]
+pub(super) struct Judgement {
+    pub(super) collected: Collected,
+    pub(super) sources: Vec<Sources>,
+    pub(super) obstacles: Vec<(Obstacle, PartitionId)>,
+    /// The rest concerns only the partitions that are not calm.
+    pub(super) stuck: Vec<PartitionId>,
+    pub(super) in_doubt: Vec<(NodeId, PartitionId)>,
+}
+
+/// One report, compared with the previous collect.
+#[derive(Clone, Copy, Debug)]
+struct Replica {
+    node: NodeId,
+    contents: Contents,
+    is_in_doubt: bool,
+    before: Option<ReplicaState>,
+    class: usize,
+}
+
+/// With `is_atomic`, all reports are of one instant, so no previous collect is needed.
+pub(super) fn judge(
+    view: &ShardView,
+    survey: &Survey,
+    partitions: Range<u32>,
+    previous: Option<&Collected>,
+    is_atomic: bool,
+) -> Judgement {
+    let ring_epoch = view.ring_epoch();
+    let previous = previous.filter(|it| it.ring_epoch == ring_epoch && it.partitions == partitions);
+    let replicas = Vec::with_capacity(partitions.len());
+    let mut found = Judgement {
+        collected: Collected { ring_epoch, partitions: partitions.clone(), replicas },
+        sources: Vec::new(),
+        obstacles: Vec::new(),
+        stuck: Vec::new(),
+        in_doubt: Vec::new(),
+    };
+    let mut replicas = Vec::new();
+    for (index, number) in partitions.enumerate() {
+        let partition = PartitionId(number.try_into().expect("it numbers a partition"));
+        let members = view.replicas(partition);
+        let states = previous.map_or(&[][..], |previous| &previous.replicas[index][..]);
+        replicas.clear();
+        for &(node, ref report) in survey.reports(number) {
+            if let Finding::Contents(contents) = report.finding
+                && members.contains(&node)
+            {
+                let before = states.iter().find(|state| state.node == node).copied();
+                let (is_in_doubt, class) = (report.is_in_doubt, replicas.len());
+                replicas.push(Replica { node, contents, is_in_doubt, before, class });
+            }
+        }
+        classify(&mut replicas);
+        found.collected.replicas.push(replicas.iter().map(Replica::state).collect());
+        let is_atomic = is_atomic || planted(Bug::CutCollectsOnce);
+        match keep_calm(&mut replicas, Quorum::majority(members).size(), is_atomic) {
+            Ok(()) => found.add_sources(view, partition, &mut replicas),
+            Err(obstacle) => found.add_obstacle(obstacle, partition, &replicas),
+        }
+    }
+    found
+}
+
+impl Judgement {
+    /// Equal replicas differ in the expiries and deletes that they have noticed, and never in
+    /// the values that they have seen. So the one with the fewest keys is right.
+    fn add_sources(&mut self, view: &ShardView, partition: PartitionId, calm: &mut [Replica]) {
+        if calm.iter().all(|replica| replica.contents.clock.is_none()) {
+            return;
+        }
+        calm.order_by_key(|&Replica { node, contents, .. }| {
+            let distance = (!view.is_me(node), !view.is_near(node));
+            (contents.is_damaged, contents.keys, contents.clock.is_none(), distance)
+        });
+        let nodes = calm.iter().map(|replica| replica.node).collect();
+        self.sources.push(Sources { partition, keys: calm[0].contents.keys, nodes });
+    }
+
+    fn add_obstacle(&mut self, obstacle: Obstacle, partition: PartitionId, replicas: &[Replica]) {
+        self.obstacles.push((obstacle, partition));
+        if obstacle != Obstacle::NoMajority && replicas.iter().all(Replica::is_unchanged) {
+            self.stuck.push(partition);
+        }
+        let in_doubt = replicas.iter().filter(|replica| replica.is_in_doubt);
+        self.in_doubt.extend(in_doubt.map(|replica| (replica.node, partition)));
+    }
+}
+
+impl Replica {
+    fn state(&self) -> ReplicaState {
+        ReplicaState { node: self.node, version: self.contents.version, class: self.class }
+    }
+
+    /// Its class in the previous collect, if it has not changed since.
+    fn lasting_class(&self) -> Option<usize> {
+        self.before.filter(|state| state.version == self.contents.version).map(|state| state.class)
+    }
+
+    fn is_unchanged(&self) -> bool {
+        self.lasting_class().is_some()
+    }
+
+    fn has_same_keys(&self, other: &Self) -> bool {
+        self.contents.is_empty() && other.contents.is_empty()
+            || self.contents.clock.is_some() && self.contents.clock == other.contents.clock
+            || self.is_unchanged() && self.lasting_class() == other.lasting_class()
+    }
+}
+
+/// Gives one class to the replicas that have the same keys. Each begins with a class of its own.
+fn classify(replicas: &mut [Replica]) {
+    for later in 1..replicas.len() {
+        for earlier in 0..later {
+            if replicas[earlier].has_same_keys(&replicas[later]) {
+                let (from, to) = (replicas[later].class, replicas[earlier].class);
+                replicas.iter_mut().filter(|it| it.class == from).for_each(|it| it.class = to);
+            }
+        }
+    }
+}
+
+/// Leaves only the replicas of the calm majority, if there is one.
+fn keep_calm(
+    replicas: &mut Vec<Replica>,
+    majority: usize,
+    is_atomic: bool,
+) -> Result<(), Obstacle> {
+    if replicas.len() < majority {
+        return Err(Obstacle::NoMajority);
+    }
+    let is_majority = |has: &dyn Fn(&Replica) -> bool| {
+        replicas.iter().filter(|replica| has(replica)).count() >= majority
+    };
+    let mut classes = replicas.iter().map(|replica| replica.class);
+    let class = classes.find(|&class| is_majority(&|it| it.class == class));
+    let class = class.ok_or(Obstacle::Different)?;
+    let is_settled = |replica: &Replica| replica.class == class && !replica.is_in_doubt;
+    let is_calm = |replica: &Replica| is_settled(replica) && (is_atomic || replica.is_unchanged());
+    if !is_majority(&is_calm) {
+        return Err(if is_majority(&is_settled) { Obstacle::Changed } else { Obstacle::InDoubt });
+    }
+    replicas.retain(is_calm);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A replica with one key at version 1, and its version and class in the previous collect.
+    fn replica(index: u8, clock: u64, (version, class): (u32, usize)) -> Replica {
+        let node = NodeId([index; 16]);
+        let contents = Contents { version: 1, clock: Some(clock), keys: 1, is_damaged: false };
+        let before = Some(ReplicaState { node, version, class });
+        Replica { node, contents, is_in_doubt: false, before, class: index.into() }
+    }
+
+    fn calm(mut replicas: Vec<Replica>) -> Result<Vec<u8>, Obstacle> {
+        classify(&mut replicas);
+        keep_calm(&mut replicas, 2, false)?;
+        Ok(replicas.iter().map(|replica| replica.node.0[0]).collect())
+    }
+
+    #[test]
+    fn a_partition_is_calm_if_a_majority_is_equal_unchanged_and_not_in_doubt() {
+        let (first, equal) = (replica(0, 7, (1, 0)), replica(1, 7, (1, 1)));
+        let (behind, changed) = (replica(2, 6, (1, 2)), replica(1, 7, (0, 0)));
+        assert_eq!(calm(vec![first, equal, behind]), Ok(vec![0, 1]));
+        assert_eq!(calm(vec![first]), Err(Obstacle::NoMajority));
+        assert_eq!(calm(vec![first, behind]), Err(Obstacle::Different));
+        assert_eq!(calm(vec![first, changed, behind]), Err(Obstacle::Changed));
+        let in_doubt = Replica { is_in_doubt: true, ..equal };
+        assert_eq!(calm(vec![first, in_doubt, behind]), Err(Obstacle::InDoubt));
+    }
+
+    #[test]
+    fn replicas_stay_equal_while_only_other_buckets_change_their_clocks() {
+        let first = replica(0, 7, (1, 0));
+        assert_eq!(calm(vec![first, replica(1, 8, (1, 0))]), Ok(vec![0, 1]));
+        assert_eq!(calm(vec![first, replica(1, 8, (0, 0))]), Err(Obstacle::Different));
+    }
+}

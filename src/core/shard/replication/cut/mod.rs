@@ -1,0 +1,411 @@
+//! A *cut*: the keys of some buckets at one instant, for DBSIZE and KEYS at `strict`.
+//!
+//! A *collect* is a survey in which each replica reports a version of the buckets, its clock and
+//! its number of keys. A partition is *calm* if a majority of its replicas
+//!
+//! 1. have the same keys: they have none, their clocks are equal, or one of these held earlier and
+//!    their versions have not changed since;
+//! 2. report the same versions as in the previous collect;
+//! 3. have no open vote, lock or unfinished batch for the buckets.
+//!
+//! If all partitions are calm, the reports describe the instant between the two collects. Whatever
+//! a client could have seen by then was on a majority, as a value, a vote or a lock, so it is in
+//! the reports. Whatever they have was on a majority by then, so no later read misses it. Source:
+//! the double collect of Afek et al., "Atomic Snapshots of Shared Memory", 1993.
+//!
+//! The previous collect may belong to an earlier command, so a quiet database costs one survey.
+//!
+//! # Progress
+//!
+//! Safety needs no timer and no lock, and a cut stores nothing. The rest only helps it to succeed:
+//!
+//! * After two collects in vain, every node pauses new writes to the buckets, so that those under
+//!   way reach their replicas. A pause covers all buckets if that is not enough, because a clock
+//!   counts the writes of all. It ends with the search, or by itself (`calls/cuts.rs`).
+//! * A replica with an open vote is sent a count, which makes it find out the vote's fate.
+//! * Replicas that differ although nothing changes send each other what they lack.
+//!
+//! So a cut fails, with a refusal, while some partition has no majority that has caught up.
+//!
+//! # Uses
+//!
+//! * DBSIZE adds up the reports.
+//! * For KEYS, each replica opens a snapshot as it reports (`replica/key_snapshots.rs`). Writes go
+//!   on while a scan reads each partition from one replica of its calm majority.
+//!
+//! The alternative is to stop the replicas while they mark their state. But a mark may then have a
+//! write that is on no majority yet, which a read could miss after a later write has finished.
+
+mod calm;
+pub(crate) mod replica;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::holds::blame;
+use super::read::count::is_first_reachable;
+use super::read::scan::ScanOp;
+use super::read::survey::{Question, Survey};
+use crate::api::deadline::Deadline;
+use crate::api::{Consistency, Fault, Op, Reply, Request, Variation};
+use crate::causality::NodeId;
+use crate::hash::{BucketId, PartitionId, Token};
+use crate::shard::calls::cuts::{Collected, Cut};
+use crate::shard::calls::log_requests::{Continuation, submit};
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Stragglers};
+use crate::shard::protocol::consensus::{Job, Task};
+use crate::shard::protocol::cut::{Collect, CutNotice};
+use crate::shard::protocol::survey::{Body, Subject};
+use crate::shard::protocol::{CallId, Message, Origin, Seq};
+use crate::shard::view::{Demand, Quorum};
+use crate::time::Mono;
+use calm::{Obstacle, Sources};
+
+/// The collects after which writes to the buckets pause, and after which all writes do.
+const COLLECTS_BEFORE_PAUSE: u32 = 2;
+const COLLECTS_BEFORE_FULL_PAUSE: u32 = 6;
+/// The bounds of a pause within one site, in milliseconds. It grows while a search fails.
+const PAUSE_MS_MIN: u64 = 200;
+const PAUSE_MS_MAX: u64 = 750;
+const PAUSE_ROUND_TRIPS: u64 = 4;
+/// The longest time between two collects, in milliseconds.
+const INTERVAL_MS_MAX: u64 = 50;
+/// When stuck replicas are first asked to catch up, and how often then, in milliseconds.
+const FIRST_REPAIR_MS: u64 = 10;
+const REPAIR_INTERVAL_MS: u64 = 100;
+/// The request index of the barrier and of the counts that settle votes. Surveys use the others.
+const AUXILIARY_CALL: usize = 0;
+const CALLS_MAX: usize = 60_000;
+
+/// The search for a cut.
+#[derive(Debug)]
+pub(crate) struct CutOp {
+    id: OperationId,
+    origin: Origin,
+    purpose: Purpose,
+    buckets: Vec<BucketId>,
+    began: Mono,
+    deadline: Deadline,
+    stage: Stage,
+    previous: Option<Arc<Collected>>,
+    collects: u32,
+    /// The first request index of the current or next survey.
+    first_call: usize,
+    /// The gravest reason why the last collect has failed.
+    obstacle: Option<(Obstacle, PartitionId)>,
+    stuck: Vec<PartitionId>,
+    next_repair: Mono,
+    /// The replicas that were sent a count and have not answered, with the number of those counts.
+    settling: BTreeMap<NodeId, (usize, BTreeSet<PartitionId>)>,
+    has_paused: bool,
+}
+
+#[derive(Debug)]
+enum Purpose {
+    Count {
+        has_own_slots: bool,
+    },
+    /// With the request for the first page.
+    List(Box<Request>),
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// With a primary no vote stands in for a value, so a majority must apply the log first.
+    Barrier,
+    Collecting(Survey),
+    WaitingUntil(Mono),
+}
+
+/// The bucket of a count or a page that needs a cut.
+#[inline]
+pub(crate) fn bucket_of(request: &Request) -> Option<BucketId> {
+    let bucket = match (&request.op, request.variation) {
+        (Op::Count { bucket }, None | Some(Variation::OwnSlots)) => *bucket,
+        (Op::Scan(scan), Some(Variation::AtOneInstant)) => scan.bucket,
+        _ => return None,
+    };
+    (!bucket.is_internal() && Demand::of_read(request).is_simple_majority())
+        .then_some(bucket)
+        .filter(|_| request.level == Consistency::Strict)
+}
+
+/// Tells every shard of every node that can be reached.
+pub(crate) fn announce(cx: &mut Context<'_>, cut: CallId, notice: &CutNotice) {
+    let view = cx.view;
+    let members = view.layout().into_iter().flat_map(|layout| layout.roles.keys());
+    for &node in members.filter(|&&node| view.reaches(node)) {
+        cx.send(
+            Seq(0),
+            node,
+            Body::Notice { shard: None, notice: notice.clone() }.into_message(cut),
+        );
+    }
+}
+
+impl Operation for CutOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        match &self.stage {
+            Stage::Barrier => self.deadline.at(),
+            Stage::Collecting(survey) => survey.wake(),
+            Stage::WaitingUntil(due) => self.deadline.wake(Some(*due)),
+        }
+    }
+
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match (&mut self.stage, event) {
+            (Stage::Barrier, Event::Answer(_, Message::ForwardReply { reply, .. })) => {
+                if let Reply::Fault(fault) = *reply {
+                    return self.fail(cx, fault);
+                }
+            }
+            (stage, Event::Answer(by, Message::CountReply { .. })) => {
+                let is_waiting = matches!(stage, Stage::WaitingUntil(_));
+                let Some((open, _)) = self.settling.get_mut(&by.from) else { return Some(self) };
+                *open = open.saturating_sub(1);
+                self.settling.retain(|_, (open, _)| *open > 0);
+                if !is_waiting || !self.settling.is_empty() {
+                    return Some(self);
+                }
+            }
+            (Stage::Collecting(survey), event) => {
+                let mut silent = Stragglers::known(cx);
+                if !survey.step(cx, event, &mut silent) {
+                    return Some(self);
+                }
+                return self.on_collected(cx);
+            }
+            (Stage::Barrier | Stage::WaitingUntil(_), Event::Timer) => {}
+            _ => return Some(self),
+        }
+        self.collect(cx)
+    }
+}
+
+impl CutOp {
+    /// Starts a request for which [`bucket_of`] has returned `bucket`.
+    pub(crate) fn begin(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        bucket: BucketId,
+        request: Box<Request>,
+    ) -> Result<(), Fault> {
+        cx.view.require_layout()?;
+        let left_ms = request.left_ms;
+        let purpose = if let Op::Scan(scan) = &request.op {
+            if scan.cursor != Token(0) {
+                let cut = cx.cuts.take(bucket, scan.cursor).ok_or_else(|| {
+                    refusal(String::from("the listing has waited too long for its next page"))
+                })?;
+                return ScanOp::begin_at_cut(cx, origin, *request, cut);
+            }
+            Purpose::List(request)
+        } else {
+            let is_narrowed = request.variation == Some(Variation::OwnSlots);
+            Purpose::Count { has_own_slots: is_narrowed && !cx.view.has_primary() }
+        };
+        let previous = cx.cuts.last_collect(&[bucket]);
+        Self::start(cx, origin, purpose, vec![bucket], previous, left_ms);
+        Ok(())
+    }
+
+    pub(crate) fn buckets(&self) -> &[BucketId] {
+        &self.buckets
+    }
+
+    fn start(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        purpose: Purpose,
+        buckets: Vec<BucketId>,
+        previous: Option<Arc<Collected>>,
+        left_ms: u32,
+    ) {
+        let (id, now) = (cx.operations.open(), cx.now.mono);
+        let operation = Box::new(Self {
+            id,
+            origin,
+            purpose,
+            buckets,
+            began: now,
+            deadline: Deadline::after(now, left_ms),
+            stage: Stage::Barrier,
+            previous,
+            collects: 0,
+            first_call: AUXILIARY_CALL + 1,
+            obstacle: None,
+            stuck: Vec::new(),
+            next_repair: now.plus_ms(FIRST_REPAIR_MS),
+            settling: BTreeMap::new(),
+            has_paused: false,
+        });
+        if cx.view.has_primary() {
+            let then =
+                Continuation::Answer { origin: cx.origin_of(id, AUXILIARY_CALL), seen: None };
+            submit(cx, (PartitionId(0), left_ms), Job::internal(Task::Barrier, 1), then);
+            cx.wait(id, Some(operation));
+        } else {
+            cx.start(id, operation, Self::collect);
+        }
+    }
+
+    fn cut_id(&self, cx: &Context<'_>) -> CallId {
+        cx.operations.call(self.id, AUXILIARY_CALL)
+    }
+
+    fn has_snapshots(&self) -> bool {
+        matches!(self.purpose, Purpose::List(_))
+    }
+
+    fn partitions(&self, cx: &Context<'_>) -> Range<u32> {
+        cx.view.partitions_of_all(&self.buckets)
+    }
+
+    fn collect(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if self.deadline.has_passed(cx.now.mono) || self.first_call > CALLS_MAX {
+            let fault = blame::fault_of(cx, self.id).unwrap_or_else(|| self.timeout(cx));
+            return self.fail(cx, fault);
+        }
+        let obstacle = self.obstacle.map(|(obstacle, _)| obstacle);
+        if self.collects >= COLLECTS_BEFORE_PAUSE && obstacle != Some(Obstacle::NoMajority) {
+            self.pause(cx);
+        }
+        // A further replica may agree, or be calm, where the nearest ones are not.
+        let asks_all = (self.collects >= COLLECTS_BEFORE_PAUSE
+            || obstacle >= Some(Obstacle::Different))
+            && !cx.latency.avoided(cx.now.mono).into_iter().any(|node| cx.view.reaches(node));
+        let collect = Collect {
+            cut: self.cut_id(cx),
+            buckets: self.buckets.clone(),
+            snapshot: self.has_snapshots().then(|| cx.operations.call(self.id, self.first_call)),
+            stuck: mem::take(&mut self.stuck),
+        };
+        let question = Question {
+            subject: Subject::Cut(Box::new(collect)),
+            partitions: self.partitions(cx),
+            demand: Demand::at(if asks_all { Consistency::All } else { Consistency::Quorum }),
+        };
+        let survey = Survey::begin_from(cx, self.id, self.first_call, question, self.deadline);
+        let Some(survey) = survey else { return self.fail(cx, cx.view.no_cluster()) };
+        self.stage = Stage::Collecting(survey);
+        Some(self)
+    }
+
+    fn pause(&mut self, cx: &mut Context<'_>) {
+        let local_ms = cx.now.mono.ms_since(self.began).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
+        let ms = local_ms + PAUSE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
+        let buckets = (self.collects < COLLECTS_BEFORE_FULL_PAUSE).then(|| self.buckets.clone());
+        announce(cx, self.cut_id(cx), &CutNotice::Pause { buckets, ms });
+        self.has_paused = true;
+    }
+
+    fn on_collected(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let now = cx.now.mono;
+        let Stage::Collecting(survey) = mem::replace(&mut self.stage, Stage::WaitingUntil(now))
+        else {
+            unreachable!("the caller matched it");
+        };
+        // One shard answers at one instant.
+        let is_atomic = cx.partitions.shards() == 1
+            && cx.view.layout().is_some_and(|layout| layout.roles.len() == 1);
+        let previous = self.previous.as_deref();
+        let found = calm::judge(cx.view, &survey, self.partitions(cx), previous, is_atomic);
+        let snapshot = cx.operations.call(self.id, self.first_call);
+        let collected = Arc::new(found.collected);
+        self.first_call = survey.next_call();
+        self.collects += 1;
+        self.obstacle = found.obstacles.iter().copied().max();
+        cx.cuts.remember(&self.buckets, Arc::clone(&collected));
+        self.previous = Some(collected);
+        if self.obstacle.is_none() {
+            return self.succeed(cx, snapshot, found.sources);
+        }
+        for &(_, partition) in &found.obstacles {
+            let majority = Quorum::majority(cx.view.replicas(partition));
+            if let Err(fault) = majority.check_reachable(cx.view) {
+                return self.fail(cx, fault);
+            }
+        }
+        self.settle(cx, &found.in_doubt);
+        if now >= self.next_repair && !found.stuck.is_empty() {
+            self.next_repair = now.plus_ms(REPAIR_INTERVAL_MS);
+            self.stuck = found.stuck;
+        }
+        if self.collects <= COLLECTS_BEFORE_PAUSE && self.settling.is_empty() {
+            return self.collect(cx);
+        }
+        let interval_ms = (now.ms_since(self.began) / 4).clamp(1, INTERVAL_MS_MAX);
+        self.stage = Stage::WaitingUntil(now.plus_ms(interval_ms));
+        Some(self)
+    }
+
+    /// Sends each replica a count, which it answers when it knows the fate of its vote or lock.
+    fn settle(&mut self, cx: &mut Context<'_>, in_doubt: &[(NodeId, PartitionId)]) {
+        let (call, bucket) = (self.cut_id(cx), self.buckets[0]);
+        for &(node, partition) in in_doubt {
+            let (open, asked) = self.settling.entry(node).or_default();
+            if asked.insert(partition) {
+                *open += 1;
+                cx.send(Seq(0), node, Message::Count { call, partition, bucket }.settled_if(true));
+            }
+        }
+    }
+
+    fn succeed(
+        self: Box<Self>,
+        cx: &mut Context<'_>,
+        snapshot: CallId,
+        mut sources: Vec<Sources>,
+    ) -> Next<Self> {
+        let id = self.cut_id(cx);
+        if matches!(self.purpose, Purpose::Count { has_own_slots: true }) {
+            sources.retain(|source| is_first_reachable(cx.view, source.partition));
+        }
+        if self.has_paused {
+            announce(cx, id, &CutNotice::Resume);
+        }
+        let Purpose::List(mut request) = self.purpose else {
+            let keys = sources.iter().map(|source| source.keys).sum();
+            return cx.finish(self.origin, Reply::Count(keys));
+        };
+        let sources = sources.into_iter().map(|it| (it.partition.0.into(), it.nodes)).collect();
+        let cut = Arc::new(Cut { id, snapshot, buckets: self.buckets, sources });
+        request.left_ms = self.deadline.left_ms(cx.now.mono);
+        if let Err(fault) = ScanOp::begin_at_cut(cx, self.origin, *request, cut) {
+            cx.fail(self.origin, fault);
+        }
+        None
+    }
+
+    fn fail(self: Box<Self>, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
+        if self.has_paused || self.has_snapshots() {
+            announce(cx, self.cut_id(cx), &CutNotice::Close);
+        }
+        cx.abort(self.origin, fault)
+    }
+
+    fn timeout(&self, cx: &Context<'_>) -> Fault {
+        let Some((obstacle, partition)) = self.obstacle else { return Fault::TimedOut };
+        let names = cx.view.replicas(partition).iter().map(|&node| cx.view.name(node));
+        let replicas = names.collect::<Vec<_>>().join(", ");
+        let problem = match obstacle {
+            Obstacle::Changed => "kept changing",
+            Obstacle::InDoubt => "wait for an unfinished transaction",
+            Obstacle::Different => "have not caught up with each other",
+            Obstacle::NoMajority => "are silent, starting or rebuilding",
+        };
+        refusal(format!("replicas of partition {} ({replicas}) {problem}", partition.0))
+    }
+}
+
+/// The fault of a command that has found no instant to act at.
+pub(crate) fn refusal(problem: String) -> Fault {
+    let detail = problem
+        + "; nothing was applied; retry, or give up the single instant with `KV.CONSISTENCY LEVEL \
+           quorum`";
+    Fault::Unavailable { needed: 1, answered: 0, detail }
+}

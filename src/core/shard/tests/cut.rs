@@ -1,0 +1,153 @@
+//! DBSIZE and KEYS at `strict`, beside a client that keeps writing.
+
+use std::collections::BTreeSet;
+
+use super::harness::world::{Faults, World, delete, put};
+use crate::api::{Fault, Op, Reply, Request, Scan, Variation, WriteContext};
+use crate::hash::{BucketId, Key, Token};
+use crate::shard::protocol::Ticket;
+use crate::shard::replication::full_page;
+
+/// Nodes, shards, and whether the last node is down.
+const CLUSTERS: [(usize, u16, bool); 5] =
+    [(1, 2, false), (3, 1, false), (3, 2, true), (5, 2, false), (5, 1, true)];
+
+/// Creates one key after the other. If it `moves`, it deletes each key once the next exists.
+struct Writer {
+    moves: bool,
+    acknowledged: usize,
+    ticket: Option<Ticket>,
+}
+
+fn key(number: usize) -> Key {
+    Key::plain(number.to_string())
+}
+
+fn set(number: usize) -> Request {
+    put(&key(number), format!("value{number}"), WriteContext::Known)
+}
+
+fn count() -> Request {
+    Request::new(Op::Count { bucket: BucketId(0) })
+}
+
+fn world(seed: u64, (nodes, shards, is_one_down): (usize, u16, bool)) -> World {
+    let faults = Faults { delay_us: 2_000, sync_us: 300, ..Faults::default() };
+    let mut world = World::new(seed, nodes, shards, 3, 16, faults);
+    if is_one_down {
+        world.crash(nodes - 1);
+        world.cut.extend((0..nodes - 1).map(|other| (other, nodes - 1)));
+        world.publish();
+    }
+    world
+}
+
+impl Writer {
+    fn new(moves: bool) -> Self {
+        Self { moves, acknowledged: 0, ticket: None }
+    }
+
+    /// Goes on writing until another client has its reply.
+    fn beside(&mut self, world: &mut World, request: Request) -> Reply {
+        let awaited = world.ask(0, 0, request);
+        while !world.replies.contains_key(&awaited) {
+            self.step(world);
+        }
+        world.replies[&awaited].clone()
+    }
+
+    fn run_for(&mut self, world: &mut World, writes: usize) {
+        let end = self.acknowledged + writes;
+        while self.acknowledged < end {
+            self.step(world);
+        }
+    }
+
+    fn step(&mut self, world: &mut World) {
+        if let Some(ticket) = self.ticket.take_if(|ticket| world.replies.contains_key(ticket)) {
+            assert!(!matches!(world.replies[&ticket], Reply::Fault(_)), "a write has failed");
+            self.acknowledged += 1;
+        }
+        if self.ticket.is_none() {
+            let request = match (self.moves, self.acknowledged) {
+                (false, number) => set(number),
+                (true, number) if number > 0 && number.is_multiple_of(2) => {
+                    delete(&key(number / 2 - 1))
+                }
+                (true, number) => set(number.div_ceil(2)),
+            };
+            self.ticket = Some(world.ask(1 % world.nodes.len(), 0, request));
+        }
+        assert!(world.step_once(), "every request is answered");
+    }
+
+    /// The numbers of the keys, listed two on a page, with writes between the pages.
+    fn list(&mut self, world: &mut World) -> Vec<usize> {
+        let (mut numbers, mut cursor) = (BTreeSet::<usize>::new(), Token(0));
+        loop {
+            let op = Op::Scan(Scan { limit: 2, ..full_page(BucketId(0), cursor, false) });
+            let request = Request { variation: Some(Variation::AtOneInstant), ..Request::new(op) };
+            let reply = self.beside(world, request);
+            let Reply::Page(page) = reply else { panic!("{reply:?} is no page") };
+            for (key, _) in page.items {
+                assert!(numbers.insert(str::from_utf8(&key.bytes).unwrap().parse().unwrap()));
+            }
+            cursor = page.next;
+            if cursor == Token(0) {
+                return numbers.into_iter().collect();
+            }
+            self.run_for(world, 1);
+        }
+    }
+}
+
+fn is_consecutive(numbers: &[usize]) -> bool {
+    numbers.windows(2).all(|pair| pair[0] + 1 == pair[1])
+}
+
+#[test]
+fn a_key_that_moves_is_always_counted_and_listed() {
+    for (seed, cluster) in (0..).zip(CLUSTERS) {
+        let (world, mut writer) = (&mut world(seed, cluster), Writer::new(true));
+        for _ in 0..10 {
+            writer.run_for(world, 1);
+            let reply = writer.beside(world, count());
+            assert!(matches!(reply, Reply::Count(1 | 2)), "{cluster:?}: {reply:?}");
+            let listed = writer.list(world);
+            assert!((1..=2).contains(&listed.len()) && is_consecutive(&listed), "{listed:?}");
+        }
+    }
+}
+
+#[test]
+fn a_listing_of_many_pages_has_no_key_from_after_its_cut() {
+    for (seed, cluster) in (0..).zip(CLUSTERS) {
+        let (world, mut writer) = (&mut world(seed, cluster), Writer::new(false));
+        writer.run_for(world, 30);
+        let listed = writer.list(world);
+        assert!(listed.len() >= 30 && listed[0] == 0 && is_consecutive(&listed), "{listed:?}");
+    }
+}
+
+#[test]
+fn a_quiet_database_is_counted_with_one_survey() {
+    let mut world = world(1, (3, 1, false));
+    assert!(world.call(0, set(0)).has_written());
+    assert_eq!(world.call(0, count()), Reply::Count(1));
+    world.run();
+    world.sent.clear();
+    assert_eq!(world.call(0, count()), Reply::Count(1));
+    assert!(world.sent.values().sum::<u64>() <= 2, "{:?}", world.sent);
+}
+
+#[test]
+fn a_count_brings_a_stale_replica_up_to_date_and_is_refused_without_a_majority() {
+    let mut world = world(1, (3, 1, false));
+    world.cut.extend([(0, 2), (1, 2)]);
+    world.publish();
+    assert!(world.call(0, set(0)).has_written());
+    assert!(matches!(world.call(2, count()), Reply::Fault(Fault::Unavailable { .. })));
+    world.cut = [(0, 1), (1, 2)].into();
+    world.publish();
+    assert_eq!(world.call(2, count()), Reply::Count(1));
+}
