@@ -31,6 +31,8 @@ pub const PAGE_KEYS_MAX: usize = 1_000;
 pub const PAGE_BYTES_MAX: usize = 256 * 1024;
 /// Most keys that one command or transaction may name. Beyond that, nothing is applied.
 pub const COMMAND_KEYS_MAX: usize = 500_000;
+/// Most keys that a flush deletes at one instant. It deletes more of them page by page.
+pub(crate) const ATOMIC_FLUSH_KEYS_MAX: usize = 8_192;
 /// Keys that newline-JSON's KEYS returns for a `cursor` without a `limit`.
 pub const KEYS_LIMIT_DEFAULT: usize = 10_000;
 /// Longest client context token, in bytes. A longer one is refused with `bad_context`.

@@ -297,6 +297,8 @@ bugs! {
     CutCollectsOnce = "cut-collects-once",
     /// KEYS lists the keys that its pages find, instead of those at its cut.
     ListingIgnoresSnapshot = "listing-ignores-snapshot",
+    /// A flush commits although a key has been created since its cut.
+    FlushNotConfirmed = "flush-not-confirmed",
     /// A flush deletes a string that was set after it began.
     FlushDeletesLaterSet = "flush-deletes-later-set",
     /// A flush spares an old value that was changed after it began. K1.

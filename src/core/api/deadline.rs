@@ -10,7 +10,7 @@
 //!    across partitions, a [large script, listing or read](Deadline::for_large_script),
 //!    [each page](Deadline::for_next_page) of a split collection, and a strict read that must
 //!    delete an expired value, which gets the default time of a write.
-//! 5. A flush has no deadline as a whole. Each of its scans and deletes has one.
+//! 5. A flush has no deadline as a whole. Each of its cuts, scans and deletes has one.
 //!
 //! When to ask another replica within this time is decided in `shard/calls/patience.rs`.
 

@@ -57,8 +57,13 @@ pub(crate) struct Cut {
     pub(crate) id: CallId,
     pub(crate) snapshot: CallId,
     pub(crate) buckets: Vec<BucketId>,
+    pub(crate) keys: u64,
+    /// The bits of the buckets that have keys (`protocol/cut.rs`).
+    pub(crate) stored: u32,
     /// For each partition with keys, the replicas whose snapshots have them, the best first.
     pub(crate) sources: BTreeMap<u32, SmallVec<[NodeId; 3]>>,
+    /// Set for a flush, which confirms the cut later and closes it itself.
+    pub(crate) collected: Option<Arc<Collected>>,
 }
 
 /// A period in which a shard starts no write. The gap before the next pause is at least as long.

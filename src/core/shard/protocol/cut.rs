@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::message::CallId;
+use crate::api::transaction::Arrival;
 use crate::hash::{BucketId, PartitionId};
 
 /// One question for the state of some buckets in all their partitions.
@@ -12,6 +13,10 @@ pub(crate) struct Collect {
     pub(crate) buckets: Vec<BucketId>,
     /// The id under which the shard keeps a snapshot of the keys that it reports on.
     pub(crate) snapshot: Option<CallId>,
+    /// Whether that snapshot also has the keys that have expired and are not purged yet.
+    pub(crate) keeps_expired: bool,
+    /// The transaction of a flush that confirms its cut. Its locks do not count.
+    pub(crate) flush: Option<Arrival>,
     /// The partitions that are stuck: their replicas differ, or still have a lock.
     pub(crate) stuck: Vec<PartitionId>,
 }
@@ -24,6 +29,8 @@ pub(crate) struct Contents {
     /// The digest of the partition's clock; `None` if no key of the buckets is stored.
     pub(crate) clock: Option<u64>,
     pub(crate) keys: u64,
+    /// The [`bucket_bit`] of each bucket of which a key is stored.
+    pub(crate) stored: u32,
     /// Whether corruption may have cost the replica some keys.
     pub(crate) is_damaged: bool,
 }
@@ -39,6 +46,11 @@ pub(crate) enum CutNotice {
     Resume,
     /// Resumes the writes, and closes the snapshot.
     Close,
+}
+
+/// The bit for the bucket at an index of a collect. Distant ones share a bit.
+pub(crate) fn bucket_bit(index: usize) -> u32 {
+    1 << (index % u32::BITS as usize)
 }
 
 impl Contents {

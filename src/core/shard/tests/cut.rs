@@ -1,9 +1,10 @@
-//! DBSIZE and KEYS at `strict`, beside a client that keeps writing.
+//! DBSIZE, KEYS and flushes at `strict`, beside a client that keeps writing.
 
 use std::collections::BTreeSet;
 
 use super::harness::world::{Faults, World, delete, put};
-use crate::api::{Fault, Op, Reply, Request, Scan, Variation, WriteContext};
+use crate::api::flush::Flush;
+use crate::api::{Command, Fault, Op, Reply, Request, Scan, Variation, WriteContext};
 use crate::hash::{BucketId, Key, Token};
 use crate::shard::protocol::Ticket;
 use crate::shard::replication::full_page;
@@ -29,6 +30,11 @@ fn set(number: usize) -> Request {
 
 fn count() -> Request {
     Request::new(Op::Count { bucket: BucketId(0) })
+}
+
+fn flush() -> Request {
+    let flush = Flush { buckets: vec![BucketId(0)], scope: None };
+    Request::new(Op::Conditional(Box::new(Command::Flush(Box::new(flush)))))
 }
 
 fn world(seed: u64, (nodes, shards, is_one_down): (usize, u16, bool)) -> World {
@@ -130,14 +136,35 @@ fn a_listing_of_many_pages_has_no_key_from_after_its_cut() {
 }
 
 #[test]
-fn a_quiet_database_is_counted_with_one_survey() {
+fn a_flush_removes_all_earlier_writes_and_no_later_one() {
+    for (seed, cluster) in (0..).zip(CLUSTERS) {
+        let (world, mut writer) = (&mut world(seed, cluster), Writer::new(false));
+        writer.run_for(world, 30);
+        let reply = writer.beside(world, flush());
+        let Reply::Count(deleted) = reply else { panic!("{cluster:?}: {reply:?}") };
+        let answered_at = writer.acknowledged;
+        writer.run_for(world, 5);
+        let listed = writer.list(world);
+        assert!((30..=answered_at + 1).contains(&listed[0]), "{listed:?}");
+        assert!(listed[0] as u64 == deleted && is_consecutive(&listed), "{deleted}, {listed:?}");
+    }
+}
+
+#[test]
+fn a_quiet_database_is_counted_and_found_empty_with_one_survey() {
     let mut world = world(1, (3, 1, false));
-    assert!(world.call(0, set(0)).has_written());
-    assert_eq!(world.call(0, count()), Reply::Count(1));
-    world.run();
-    world.sent.clear();
-    assert_eq!(world.call(0, count()), Reply::Count(1));
-    assert!(world.sent.values().sum::<u64>() <= 2, "{:?}", world.sent);
+    // A flush also tells both peers to close their snapshots.
+    for (request, keys, messages) in [(flush(), 0, 4), (count(), 1, 2)] {
+        assert_eq!(world.call(0, request.clone()), Reply::Count(0));
+        if keys > 0 {
+            assert!(world.call(0, set(0)).has_written());
+            assert_eq!(world.call(0, count()), Reply::Count(keys));
+        }
+        world.run();
+        world.sent.clear();
+        assert_eq!(world.call(0, request), Reply::Count(keys));
+        assert!(world.sent.values().sum::<u64>() <= messages, "{:?}", world.sent);
+    }
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! FLUSHDB and FLUSHALL. The shard that gets the request completes it, whatever its client does.
 //!
-//! A flush scans its buckets page by page, and deletes the keys of each page (`deletes.rs`). Those
-//! are ordinary requests at the client's level. The whole is not atomic.
+//! At `strict` it is one transaction (`atomic.rs`). This file has the *sweep*, for other levels and
+//! for what no transaction deletes: too many keys, convergent values, siblings, and the keys of a
+//! cluster with a primary or a full node. A sweep scans its buckets page by page, and deletes the
+//! keys of each page (`deletes.rs`) with ordinary requests at the client's level. It is not atomic.
 //!
 //! When it finds its first key, the flush *begins*: it stores its markers (`unfinished.rs`), and
 //! asks the replicas for the [`Cutoff`] of each partition. It then spares every string that is set
@@ -10,6 +12,7 @@
 //! A delete that was refused is tried again. One whose outcome is unknown ends the flush, because a
 //! second one could delete what a client wrote after seeing the key gone.
 
+mod atomic;
 mod deletes;
 mod unfinished;
 
@@ -31,6 +34,7 @@ use crate::shard::replication::full_page;
 use crate::shard::replication::read::survey::{Question, Survey};
 use crate::shard::view::Demand;
 use crate::time::Mono;
+use atomic::AtomicFlushOp;
 use deletes::{Found, Planner, resolved};
 use unfinished::Marker;
 pub(crate) use unfinished::UnfinishedFlushes;
@@ -138,13 +142,21 @@ impl FlushOp {
         if let Err(fault) = cx.view.require_layout() {
             return cx.fail(origin, fault);
         }
-        if cx.operations.iter::<Self>().count() >= FLUSHES_MAX {
+        let atomic = cx.operations.iter::<AtomicFlushOp>().count();
+        if cx.operations.iter::<Self>().count() + atomic >= FLUSHES_MAX {
             return cx.fail(origin, overloaded("too many flushes are running"));
         }
+        let template = Request { op: Op::Count { bucket: BucketId::default() }, ..request.clone() };
+        if !AtomicFlushOp::begin(cx, origin, flush, &template) {
+            Self::begin_sweep(cx, origin, flush, &template);
+        }
+    }
+
+    fn begin_sweep(cx: &mut Context<'_>, origin: Origin, flush: &Flush, template: &Request) {
         let mut operation = Box::new(Self {
             id: cx.operations.open(),
             origin,
-            template: Request { op: Op::Count { bucket: BucketId::default() }, ..request.clone() },
+            template: template.clone(),
             flush: flush.clone(),
             markers: Vec::new(),
             cutoffs: BTreeMap::new(),

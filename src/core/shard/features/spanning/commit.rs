@@ -20,6 +20,7 @@ use crate::planted::{Bug, planted};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
 use crate::shard::protocol::steps::{Action, Home, Part, Resolution, Step};
+use crate::shard::replication::cut::CutOp;
 use crate::shard::view::Demand;
 
 /// A transaction with more than this many milliseconds of work replies only once it is applied.
@@ -49,6 +50,8 @@ enum CommitPhase {
     Validating,
     Locking,
     Preparing,
+    /// The keys of a flush are locked, and its cut is being confirmed.
+    Confirming,
     Deciding,
     Resolving,
 }
@@ -72,8 +75,9 @@ impl Commit {
         fetches: &Fetches,
         home: Home,
     ) -> Self {
-        let stores_result = subject.stores_results() && !matches!(plan.reply, Reply::Fault(_));
-        if !stores_result && !plan.writes() {
+        let must_commit = (subject.stores_results() || subject.cut.is_some())
+            && !matches!(plan.reply, Reply::Fault(_));
+        if !must_commit && !plan.writes() {
             // A session must never see less than it has read here.
             if let Reply::Evaluated { result, .. } = &mut plan.reply
                 && rounds.request.session.is_some()
@@ -152,6 +156,7 @@ impl Commit {
             // Only an intent orders a plain write of one key with a plain read of another.
             if partition == self.home.partition
                 && !is_locking
+                && subject.cut.is_none()
                 && (keys.len() == 1 && is_quick || !has_plain_writes(cx, &keys))
             {
                 self.home_part = Some(part);
@@ -192,7 +197,16 @@ impl Commit {
             }
             CommitPhase::Locking => CommitProgress::Locked,
             CommitPhase::Preparing if shared.1.left_ms(cx.now.mono) == 0 => CommitProgress::TooSlow,
-            CommitPhase::Preparing => self.decide(cx, shared),
+            CommitPhase::Preparing
+                if let Some(cut) = &shared.0.cut
+                    && !planted(Bug::FlushNotConfirmed) =>
+            {
+                let origin = shared.1.await_other(cx, self.home.partition);
+                CutOp::confirm(cx, origin, cut, shared.1.attempt.age);
+                self.phase = CommitPhase::Confirming;
+                CommitProgress::Waiting
+            }
+            CommitPhase::Preparing | CommitPhase::Confirming => self.decide(cx, shared),
             CommitPhase::Deciding => self.resolve(cx, shared),
             CommitPhase::Resolving => {
                 shared.1.tell(cx, self.home.partition, Action::Forget);
@@ -251,6 +265,7 @@ impl Commit {
             CommitPhase::Validating
             | CommitPhase::Locking
             | CommitPhase::Preparing
+            | CommitPhase::Confirming
             | CommitPhase::Deciding => {
                 return None;
             }

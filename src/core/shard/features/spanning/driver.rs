@@ -6,6 +6,7 @@
 //! only locks the keys, and the next one reads under those locks (`consensus/intents/pins.rs`).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use rand::RngExt;
 
@@ -18,6 +19,7 @@ use crate::api::{Command, Fault, Outcome, Reply, Request, Rerun};
 use crate::causality::Actor;
 use crate::hash::{Key, PartitionId};
 use crate::redis::{Evaluated, Value, watch_forgotten};
+use crate::shard::calls::cuts::Cut;
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::steps::{Action, Home, Permit, StepReply, Wanted};
@@ -165,6 +167,18 @@ impl SpanningOp {
         Self::start(cx, origin, request, subject, guesses);
     }
 
+    /// Starts a command that commits only if a cut still holds, and else fails with `KeyInUse`.
+    pub(crate) fn begin_at_cut(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        mut request: Request,
+        cut: Arc<Cut>,
+    ) {
+        let command = take_command(&mut request);
+        let subject = Subject { cut: Some(cut), ..Subject::new(cx, &request, command) };
+        Self::start(cx, origin, request, subject, Vec::new());
+    }
+
     pub(super) fn start(
         cx: &mut Context<'_>,
         origin: Origin,
@@ -193,6 +207,10 @@ impl SpanningOp {
     }
 
     fn on_reply(&mut self, partition: PartitionId, reply: Reply, now: Mono) -> Result<(), Setback> {
+        // That is how a cut is confirmed.
+        if matches!(reply, Reply::Count(_)) {
+            return Ok(());
+        }
         match (StepReply::from_reply(reply).map_err(Setback::Failed)?, &mut self.stage) {
             (StepReply::Fetched(fetched), Stage::Reading(reading)) => {
                 self.rounds.set_permit(partition, fetched.permit);

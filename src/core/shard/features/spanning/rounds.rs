@@ -25,7 +25,7 @@ use crate::shard::calls::log_requests::{copies_for, submit_step};
 use crate::shard::calls::{Context, OperationId};
 use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::steps::{Action, AttemptId, Permit, Resolution, Step};
-use crate::shard::protocol::{Copies, byte};
+use crate::shard::protocol::{Copies, Origin, byte};
 use crate::shard::view::{Demand, Quorum};
 use crate::time::{Hlc, Mono};
 
@@ -201,6 +201,13 @@ impl Rounds {
         } else {
             self.backlog.push_back((partition, step));
         }
+    }
+
+    /// Makes the current round wait for another operation, which answers in a partition's place.
+    pub(super) fn await_other(&mut self, cx: &Context<'_>, partition: PartitionId) -> Origin {
+        self.unanswered += 1;
+        self.round_began = cx.now.mono;
+        cx.origin_of(self.operation, partition.0.into())
     }
 
     /// Sends the steps for which an answer has made room. A round that `has_failed` drops them,

@@ -1,5 +1,7 @@
 //! What stays the same over the attempts of a transaction: its command, its id and its home.
 
+use std::sync::Arc;
+
 use super::group::Group;
 use crate::api::size::Size;
 use crate::api::transaction::Transaction;
@@ -9,6 +11,7 @@ use crate::limits::{GROUP_KEYS_MAX, RUN_BYTES_MAX};
 use crate::redis::blocking::{Takes, overtaken_by_run};
 use crate::redis::transaction::{blindly_set_keys, first_named_key};
 use crate::shard::calls::Context;
+use crate::shard::calls::cuts::Cut;
 use crate::shard::consensus::request_name;
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::steps::{Action, AttemptId, RequestName, Step, Wanted};
@@ -31,6 +34,8 @@ pub(super) struct Subject {
     pub(super) overwritten: Vec<Key>,
     /// The transactions that run in place of the command, which then only has their keys.
     pub(super) group: Option<Group>,
+    /// For a flush: the cut that must still hold once all keys are locked.
+    pub(super) cut: Option<Arc<Cut>>,
 }
 
 impl Subject {
@@ -83,6 +88,7 @@ impl Subject {
             registration: None,
             overwritten,
             group: None,
+            cut: None,
         }
     }
 

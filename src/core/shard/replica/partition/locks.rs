@@ -12,6 +12,7 @@
 
 use super::Partition;
 use super::guard::Guards;
+use crate::api::transaction::Arrival;
 use crate::causality::{Actor, Dot, Object, PartitionClock, RoundId};
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::ordering::OrderBy;
@@ -87,6 +88,12 @@ impl Locks {
     /// Whether a key may have a lock for which the log waits too. It never waits for a guard.
     pub(crate) fn has_intent(&self, token: Token) -> bool {
         self.is_unread || self.holders.iter().any(|holder| holder.at(token).next().is_some())
+    }
+
+    /// Whether one of these keys may have the intent of a transaction whose age is not `own`.
+    pub(crate) fn has_intent_besides(&self, keys: Keys, own: Arrival) -> bool {
+        let is_other = |holder: &Holder| holder.id.age != own && holder.covers(keys);
+        self.is_unread || self.holders.iter().any(is_other)
     }
 
     /// Names the current locks, so that a request need not wait for later ones.

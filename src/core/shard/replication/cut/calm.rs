@@ -28,6 +28,7 @@ pub(super) enum Obstacle {
 pub(super) struct Sources {
     pub(super) partition: PartitionId,
     pub(super) keys: u64,
+    pub(super) stored: u32,
     pub(super) nodes: SmallVec<[NodeId; 3]>,
 }
 
@@ -37,6 +38,7 @@ pub(super) struct Judgement {
     pub(super) sources: Vec<Sources>,
     pub(super) obstacles: Vec<(Obstacle, PartitionId)>,
     /// The rest concerns only the partitions that are not calm.
+    pub(super) has_changed: bool,
     pub(super) stuck: Vec<PartitionId>,
     pub(super) in_doubt: Vec<(NodeId, PartitionId)>,
 }
@@ -66,6 +68,7 @@ pub(super) fn judge(
         collected: Collected { ring_epoch, partitions: partitions.clone(), replicas },
         sources: Vec::new(),
         obstacles: Vec::new(),
+        has_changed: previous.is_none(),
         stuck: Vec::new(),
         in_doubt: Vec::new(),
     };
@@ -107,11 +110,13 @@ impl Judgement {
             (contents.is_damaged, contents.keys, contents.clock.is_none(), distance)
         });
         let nodes = calm.iter().map(|replica| replica.node).collect();
-        self.sources.push(Sources { partition, keys: calm[0].contents.keys, nodes });
+        let stored = calm.iter().fold(0, |all, replica| all | replica.contents.stored);
+        self.sources.push(Sources { partition, keys: calm[0].contents.keys, stored, nodes });
     }
 
     fn add_obstacle(&mut self, obstacle: Obstacle, partition: PartitionId, replicas: &[Replica]) {
         self.obstacles.push((obstacle, partition));
+        self.has_changed |= replicas.iter().any(|it| it.before.is_some() && !it.is_unchanged());
         if obstacle != Obstacle::NoMajority && replicas.iter().all(Replica::is_unchanged) {
             self.stuck.push(partition);
         }
@@ -184,7 +189,8 @@ mod tests {
     /// A replica with one key at version 1, and its version and class in the previous collect.
     fn replica(index: u8, clock: u64, (version, class): (u32, usize)) -> Replica {
         let node = NodeId([index; 16]);
-        let contents = Contents { version: 1, clock: Some(clock), keys: 1, is_damaged: false };
+        let contents =
+            Contents { version: 1, clock: Some(clock), keys: 1, stored: 1, is_damaged: false };
         let before = Some(ReplicaState { node, version, class });
         Replica { node, contents, is_in_doubt: false, before, class: index.into() }
     }

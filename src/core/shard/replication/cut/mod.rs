@@ -1,4 +1,4 @@
-//! A *cut*: the keys of some buckets at one instant, for DBSIZE and KEYS at `strict`.
+//! A *cut*: the keys of some buckets at one instant, for DBSIZE, KEYS and flushes at `strict`.
 //!
 //! A *collect* is a survey in which each replica reports a version of the buckets, its clock and
 //! its number of keys. A partition is *calm* if a majority of its replicas
@@ -32,6 +32,8 @@
 //! * DBSIZE adds up the reports.
 //! * For KEYS, each replica opens a snapshot as it reports (`replica/key_snapshots.rs`). Writes go
 //!   on while a scan reads each partition from one replica of its calm majority.
+//! * A flush lists the keys in the same way, and locks them in a transaction. It commits only if a
+//!   further collect *confirms* that nothing has changed (`features/flush/atomic.rs`).
 //!
 //! The alternative is to stop the replicas while they mark their state. But a mark may then have a
 //! write that is on no majority yet, which a read could miss after a later write has finished.
@@ -49,6 +51,7 @@ use super::read::count::is_first_reachable;
 use super::read::scan::ScanOp;
 use super::read::survey::{Question, Survey};
 use crate::api::deadline::Deadline;
+use crate::api::transaction::Arrival;
 use crate::api::{Consistency, Fault, Op, Reply, Request, Variation};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId, Token};
@@ -75,6 +78,8 @@ const INTERVAL_MS_MAX: u64 = 50;
 /// When stuck replicas are first asked to catch up, and how often then, in milliseconds.
 const FIRST_REPAIR_MS: u64 = 10;
 const REPAIR_INTERVAL_MS: u64 = 100;
+/// The time for a confirmation within one site, in milliseconds. Keys are locked meanwhile.
+const CONFIRMATION_MS: u32 = 500;
 /// The request index of the barrier and of the counts that settle votes. Surveys use the others.
 const AUXILIARY_CALL: usize = 0;
 const CALLS_MAX: usize = 60_000;
@@ -109,6 +114,10 @@ enum Purpose {
     },
     /// With the request for the first page.
     List(Box<Request>),
+    /// Answered with a count that is the cursor for `Cuts::take`. Writes stay paused.
+    Flush,
+    /// Answered with any count, or with `KeyInUse` if the cut does not hold any more.
+    Confirm(Arrival),
 }
 
 #[derive(Debug)]
@@ -117,6 +126,14 @@ enum Stage {
     Barrier,
     Collecting(Survey),
     WaitingUntil(Mono),
+}
+
+/// Whether a request asks for no more and no less than `strict`.
+pub(crate) fn is_strict(request: &Request) -> bool {
+    let is_plain = |demand: Demand| demand.is_simple_majority();
+    request.level == Consistency::Strict
+        && is_plain(Demand::of_read(request))
+        && is_plain(Demand::of_write(request))
 }
 
 /// The bucket of a count or a page that needs a cut.
@@ -213,6 +230,23 @@ impl CutOp {
         Ok(())
     }
 
+    pub(crate) fn begin_for_flush(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        buckets: &[BucketId],
+        left_ms: u32,
+    ) {
+        let previous = cx.cuts.last_collect(buckets);
+        Self::start(cx, origin, Purpose::Flush, buckets.to_vec(), previous, left_ms);
+    }
+
+    /// Checks that the buckets are still as at a flush's cut, and that only `flush` has locks.
+    pub(crate) fn confirm(cx: &mut Context<'_>, origin: Origin, cut: &Cut, flush: Arrival) {
+        let (buckets, previous) = (cut.buckets.clone(), cut.collected.clone());
+        let left_ms = cx.latency.request_timeout_ms(CONFIRMATION_MS);
+        Self::start(cx, origin, Purpose::Confirm(flush), buckets, previous, left_ms);
+    }
+
     pub(crate) fn buckets(&self) -> &[BucketId] {
         &self.buckets
     }
@@ -258,7 +292,7 @@ impl CutOp {
     }
 
     fn has_snapshots(&self) -> bool {
-        matches!(self.purpose, Purpose::List(_))
+        matches!(self.purpose, Purpose::List(_) | Purpose::Flush)
     }
 
     fn partitions(&self, cx: &Context<'_>) -> Range<u32> {
@@ -276,12 +310,15 @@ impl CutOp {
         }
         // A further replica may agree, or be calm, where the nearest ones are not.
         let asks_all = (self.collects >= COLLECTS_BEFORE_PAUSE
-            || obstacle >= Some(Obstacle::Different))
+            || obstacle >= Some(Obstacle::Different)
+            || matches!(self.purpose, Purpose::Confirm(_)))
             && !cx.latency.avoided(cx.now.mono).into_iter().any(|node| cx.view.reaches(node));
         let collect = Collect {
             cut: self.cut_id(cx),
             buckets: self.buckets.clone(),
             snapshot: self.has_snapshots().then(|| cx.operations.call(self.id, self.first_call)),
+            keeps_expired: matches!(self.purpose, Purpose::Flush),
+            flush: if let Purpose::Confirm(flush) = self.purpose { Some(flush) } else { None },
             stuck: mem::take(&mut self.stuck),
         };
         let question = Question {
@@ -296,7 +333,13 @@ impl CutOp {
     }
 
     fn pause(&mut self, cx: &mut Context<'_>) {
-        let local_ms = cx.now.mono.ms_since(self.began).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
+        let local_ms = match self.purpose {
+            Purpose::Count { .. } | Purpose::List(_) => {
+                cx.now.mono.ms_since(self.began).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX)
+            }
+            Purpose::Flush => PAUSE_MS_MAX,
+            Purpose::Confirm(_) => return,
+        };
         let ms = local_ms + PAUSE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
         let buckets = (self.collects < COLLECTS_BEFORE_FULL_PAUSE).then(|| self.buckets.clone());
         announce(cx, self.cut_id(cx), &CutNotice::Pause { buckets, ms });
@@ -309,8 +352,10 @@ impl CutOp {
         else {
             unreachable!("the caller matched it");
         };
+        let is_confirming = matches!(self.purpose, Purpose::Confirm(_));
         // One shard answers at one instant.
-        let is_atomic = cx.partitions.shards() == 1
+        let is_atomic = !is_confirming
+            && cx.partitions.shards() == 1
             && cx.view.layout().is_some_and(|layout| layout.roles.len() == 1);
         let previous = self.previous.as_deref();
         let found = calm::judge(cx.view, &survey, self.partitions(cx), previous, is_atomic);
@@ -319,10 +364,16 @@ impl CutOp {
         self.first_call = survey.next_call();
         self.collects += 1;
         self.obstacle = found.obstacles.iter().copied().max();
-        cx.cuts.remember(&self.buckets, Arc::clone(&collected));
-        self.previous = Some(collected);
+        if is_confirming {
+            if found.has_changed {
+                return self.fail(cx, Fault::KeyInUse);
+            }
+        } else {
+            cx.cuts.remember(&self.buckets, Arc::clone(&collected));
+            self.previous = Some(Arc::clone(&collected));
+        }
         if self.obstacle.is_none() {
-            return self.succeed(cx, snapshot, found.sources);
+            return self.succeed(cx, snapshot, found.sources, collected);
         }
         for &(_, partition) in &found.obstacles {
             let majority = Quorum::majority(cx.view.replicas(partition));
@@ -330,7 +381,9 @@ impl CutOp {
                 return self.fail(cx, fault);
             }
         }
-        self.settle(cx, &found.in_doubt);
+        if !is_confirming {
+            self.settle(cx, &found.in_doubt);
+        }
         if now >= self.next_repair && !found.stuck.is_empty() {
             self.next_repair = now.plus_ms(REPAIR_INTERVAL_MS);
             self.stuck = found.stuck;
@@ -356,24 +409,33 @@ impl CutOp {
     }
 
     fn succeed(
-        self: Box<Self>,
+        mut self: Box<Self>,
         cx: &mut Context<'_>,
         snapshot: CallId,
         mut sources: Vec<Sources>,
+        collected: Arc<Collected>,
     ) -> Next<Self> {
-        let id = self.cut_id(cx);
+        let (id, is_flush) = (self.cut_id(cx), matches!(self.purpose, Purpose::Flush));
         if matches!(self.purpose, Purpose::Count { has_own_slots: true }) {
             sources.retain(|source| is_first_reachable(cx.view, source.partition));
         }
-        if self.has_paused {
+        let keys = sources.iter().map(|source| source.keys).sum();
+        if is_flush && !sources.is_empty() {
+            self.pause(cx);
+        } else if self.has_paused {
             announce(cx, id, &CutNotice::Resume);
         }
-        let Purpose::List(mut request) = self.purpose else {
-            let keys = sources.iter().map(|source| source.keys).sum();
+        if !self.has_snapshots() {
             return cx.finish(self.origin, Reply::Count(keys));
-        };
+        }
+        let stored = sources.iter().fold(0, |all, source| all | source.stored);
         let sources = sources.into_iter().map(|it| (it.partition.0.into(), it.nodes)).collect();
-        let cut = Arc::new(Cut { id, snapshot, buckets: self.buckets, sources });
+        let (buckets, collected) = (self.buckets, is_flush.then_some(collected));
+        let cut = Arc::new(Cut { id, snapshot, buckets, keys, stored, sources, collected });
+        let Purpose::List(mut request) = self.purpose else {
+            let cursor = cx.cuts.keep(cut, Token(0), cx.now.mono);
+            return cx.finish(self.origin, Reply::Count(cursor.0));
+        };
         request.left_ms = self.deadline.left_ms(cx.now.mono);
         if let Err(fault) = ScanOp::begin_at_cut(cx, self.origin, *request, cut) {
             cx.fail(self.origin, fault);
@@ -385,7 +447,8 @@ impl CutOp {
         if self.has_paused || self.has_snapshots() {
             announce(cx, self.cut_id(cx), &CutNotice::Close);
         }
-        cx.abort(self.origin, fault)
+        let is_confirming = matches!(self.purpose, Purpose::Confirm(_));
+        cx.abort(self.origin, if is_confirming { Fault::KeyInUse } else { fault })
     }
 
     fn timeout(&self, cx: &Context<'_>) -> Fault {

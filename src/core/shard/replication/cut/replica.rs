@@ -5,7 +5,7 @@ use crate::hash::{Key, Token};
 use crate::limits::PAGE_BYTES_MAX;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
-use crate::shard::protocol::cut::{Collect, Contents, CutNotice};
+use crate::shard::protocol::cut::{Collect, Contents, CutNotice, bucket_bit};
 use crate::shard::protocol::survey::Body;
 use crate::shard::protocol::{CallId, Nack, Seq};
 use crate::shard::replica::key_snapshots::KeySnapshot;
@@ -28,7 +28,7 @@ pub(crate) fn prepare(
         anti_entropy.catch_up(cx, partition);
     }
     let Some(id) = asked.snapshot else { return true };
-    let (now, unix_ms) = (cx.now.mono, cx.now.unix_ms);
+    let (now, unix_ms) = (cx.now.mono, if asked.keeps_expired { 0 } else { cx.now.unix_ms });
     let snapshot = KeySnapshot::new(id, asked.buckets.clone(), unix_ms, cx.view.ring_epoch(), now);
     cx.cuts.plan_cleanup(now);
     cx.partitions.key_snapshots.bytes_max = cx.memory.snapshot_bytes();
@@ -41,22 +41,26 @@ pub(crate) fn contents(
     tokens: (Token, Token),
     asked: &Collect,
 ) -> Contents {
-    let (mut version, mut keys, mut is_stored) = (cx.cuts.first_version, 0, false);
-    for &bucket in &asked.buckets {
+    let (mut version, mut keys, mut stored) = (cx.cuts.first_version, 0, 0);
+    for (index, &bucket) in asked.buckets.iter().enumerate() {
         version = version.wrapping_add(owned.writes_to(bucket));
         if cx.table.count(owned.id(), bucket) > 0 {
             keys += live_keys(cx, owned.id(), bucket);
-            is_stored = true;
+            stored |= bucket_bit(index);
         }
     }
     let is_damaged = cx.table.has_lost_records(tokens);
-    let clock = (is_stored || is_damaged).then(|| owned.clock().digest());
-    Contents { version, clock, keys, is_damaged }
+    let clock = (stored != 0 || is_damaged).then(|| owned.clock().digest());
+    Contents { version, clock, keys, stored, is_damaged }
 }
 
 /// Whether a client may have seen a write to the buckets that this replica has yet to apply.
 pub(crate) fn is_in_doubt(owned: &Partition, asked: &Collect) -> bool {
-    let is_locked = |&bucket| holds::delays_read(owned, Keys::Of(bucket));
+    let is_locked = |&bucket| match asked.flush {
+        // A guard or a tentative write only delays what is stored, and nothing new is.
+        Some(flush) => owned.locks.has_intent_besides(Keys::Of(bucket), flush),
+        None => holds::delays_read(owned, Keys::Of(bucket)),
+    };
     owned.doubt.concerns_buckets(owned, &asked.buckets) || asked.buckets.iter().any(is_locked)
 }
 

@@ -612,8 +612,17 @@ impl ReadOp {
         let Self { origin, ref key, ref place, depends_on, context, expiry, unsettled, .. } = self;
         let deadline = self.replicas.deadline();
         let (partition, instant) = (place.partition, None);
-        let completed =
-            Completed { origin, key, partition, deadline, depends_on, context, expiry, unsettled, instant };
+        let completed = Completed {
+            origin,
+            key,
+            partition,
+            deadline,
+            depends_on,
+            context,
+            expiry,
+            unsettled,
+            instant,
+        };
         completed.show(cx, place, object, self.pending_write);
         None
     }
@@ -668,10 +677,12 @@ impl<'k> Completed<'k> {
     #[inline(always)]
     fn reply(self, cx: &mut Context<'_>, object: Object) {
         let Self { origin, key, partition, deadline, depends_on, context, unsettled, .. } = self;
-        if let Some(expiry) = self.expiry.filter(|_| expired::has_expired(&object, cx.now.unix_ms)) {
+        if let Some(expiry) = self.expiry.filter(|_| expired::has_expired(&object, cx.now.unix_ms))
+        {
             return expiry.read(cx, origin, key, deadline, unsettled);
         }
-        let observation = Observation { versions: Some(version_digest(&object)), instant: self.instant };
+        let observation =
+            Observation { versions: Some(version_digest(&object)), instant: self.instant };
         let merge = if object.entries.len() > 1 { cx.view.merge_rule(key) } else { None };
         // A reader that sees a merged value needs the context, so that its write replaces all
         // siblings.

@@ -523,7 +523,7 @@ impl ScanOp {
                 }
             }
         };
-        if let Some(cut) = self.cut.take() {
+        if let Some(cut) = self.cut.take().filter(|cut| cut.collected.is_none()) {
             if let Reply::Page(page) = &mut reply
                 && page.next != DONE
             {
