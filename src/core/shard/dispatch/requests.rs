@@ -78,6 +78,12 @@ impl Features {
         if request.level == Consistency::Available {
             cx.begin_available(ticket, &mut request);
         }
+        self.route(cx, ticket, request);
+    }
+
+    /// Starts a checked request on its path.
+    #[inline]
+    fn route(&mut self, cx: &mut Context<'_>, ticket: Ticket, mut request: Box<Request>) {
         let has_id = request.request_id.is_some();
         let done = match self.consensus.plan(cx, &request) {
             Path::Plain | Path::PlainAfterLog if let Some(bucket) = bucket_of(&request) => {
