@@ -39,7 +39,8 @@ pub(crate) struct Clocks {
 
 impl Clocks {
     /// Clocks that have never been wrong.
-    pub(crate) const RIGHT: Self = Self { walls: Vec::new(), medians: Vec::new(), current: Vec::new() };
+    pub(crate) const RIGHT: Self =
+        Self { walls: Vec::new(), medians: Vec::new(), current: Vec::new() };
 
     /// Must be called after a fault that may have changed a clock.
     pub(crate) fn observe(&mut self, fault: &'static str, hosts: &Hosts, now_us: u64) {

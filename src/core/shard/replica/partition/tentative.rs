@@ -4,7 +4,7 @@
 use smallvec::SmallVec;
 
 use super::Partition;
-use crate::causality::{Dot, NodeId, Object, VersionVector};
+use crate::causality::{Dot, Entry, NodeId, Object, VersionVector};
 use crate::hash::Token;
 use crate::planted::{Bug, planted};
 use crate::time::{Hlc, Mono};
@@ -62,18 +62,26 @@ impl Partition {
         })
     }
 
-    /// The timestamp that a peer's write must exceed, if it would not win here. `sent` holds only
-    /// that write, and `stored` is this replica's object. A vote counts like the value in it.
-    pub(crate) fn outranks(&self, token: Token, stored: &Object, sent: &Object) -> Option<Hlc> {
-        let write = sent.winner()?;
-        let voted = self.doubt.entry.iter().flat_map(|entry| &entry.items);
-        let voted = voted.filter(|item| item.key.token == token).map(|item| &item.object);
-        let versions = voted.chain([stored]).flat_map(|object| &object.entries);
-        let mut rivals = versions.clone().filter(|entry| !sent.ctx.covers(entry.dot));
-        let loses = self.tentative.refused.covers(write.dot)
+    /// Whether a peer's write would not win here. `sent` holds only that write, and `stored` is this
+    /// replica's object.
+    pub(crate) fn outranks(&self, token: Token, stored: &Object, sent: &Object) -> bool {
+        let Some(write) = sent.winner() else { return false };
+        let mut rivals = self.versions(token, stored).filter(|entry| !sent.ctx.covers(entry.dot));
+        self.tentative.refused.covers(write.dot)
             || stored.ctx.covers(write.dot)
             || stored.dots().any(|dot| dot.actor == write.dot.actor && dot > write.dot)
-            || rivals.any(|entry| entry.rank() > write.rank());
-        loses.then(|| versions.map(|entry| entry.hlc).max().unwrap_or_default())
+            || rivals.any(|entry| entry.rank() > write.rank())
+    }
+
+    /// The timestamp that a write of the key must exceed to win here.
+    pub(crate) fn floor(&self, token: Token, stored: &Object) -> Hlc {
+        self.versions(token, stored).map(|entry| entry.hlc).max().unwrap_or_default()
+    }
+
+    /// The versions of a key. A vote counts like the value in it.
+    fn versions<'a>(&'a self, token: Token, stored: &'a Object) -> impl Iterator<Item = &'a Entry> {
+        let voted = self.doubt.entry.iter().flat_map(|entry| &entry.items);
+        let voted = voted.filter(move |item| item.key.token == token).map(|item| &item.object);
+        voted.chain([stored]).flat_map(|object| &object.entries)
     }
 }

@@ -6,7 +6,8 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Nack, ReplicaItem};
-use crate::shard::replica::Duty;
+use crate::shard::replica::{Condition, Duty};
+use crate::shard::view::Quorum;
 
 /// Why this replica does not accept a tentative write over its `stored` object.
 pub(crate) fn objection(
@@ -26,9 +27,14 @@ pub(crate) fn objection(
     if planted(Bug::OutrankedWriteAccepted) {
         return None;
     }
-    let floor = owned.outranks(token, stored, &item.object)?;
+    // If the other peer refuses, the silence of a stalled disk would leave the outcome unknown.
+    let stands_aside = cx.is(Condition::Stalled)
+        && !cx.is_needed_for(Quorum::majority(cx.view.replicas(partition)));
+    if !stands_aside && !owned.outranks(token, stored, &item.object) {
+        return None;
+    }
     sometimes!("a tentative write was outranked");
-    Some(Nack::Outranked(floor))
+    Some(Nack::Outranked(owned.floor(token, stored)))
 }
 
 /// Makes the refusal of a tentative write final.

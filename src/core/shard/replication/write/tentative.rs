@@ -4,7 +4,8 @@
 //! Of three replicas, the leader and either peer are a majority. So the leader stamps and stores
 //! the value without asking, and its peers check the timestamp:
 //!
-//! 1. A peer at which the value would lose stores nothing, and refuses with its own timestamp.
+//! 1. A peer at which the value would lose stores nothing, and refuses with its own timestamp. So
+//!    does a peer whose disk has stalled.
 //! 2. One acceptance completes the write, because a majority had nothing later. The other peer then
 //!    gets the value unconditionally.
 //! 3. If all refuse, the leader stamps the value again above their timestamps, under a new dot, and

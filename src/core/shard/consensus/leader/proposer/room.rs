@@ -11,6 +11,9 @@ use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::protocol::byte;
 use crate::shard::protocol::consensus::LogEntry;
 
+/// How long gossip may take to report a full node, in milliseconds.
+const FULL_ANSWER_MS: u64 = 2_000;
+
 impl Term {
     pub(crate) fn room(&self, env: &Env<'_, '_>) -> Room {
         if self.is_room_ample(env) {
@@ -113,10 +116,25 @@ impl Term {
 
     /// A lone leader sends itself no messages, so its own last answer may be old.
     fn is_full(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
-        if node == env.me { env.is_full() } else { self.member(node).is_full }
+        if node == env.me {
+            env.is_full()
+        } else {
+            self.member(node).is_full && !self.has_made_room(env, node)
+        }
     }
 
     fn headroom(&self, env: &Env<'_, '_>, node: NodeId) -> Option<usize> {
-        if node == env.me { env.cx.table.headroom() } else { self.member(node).headroom }
+        if node == env.me {
+            return env.cx.table.headroom();
+        }
+        self.member(node).headroom.filter(|_| !self.has_made_room(env, node))
+    }
+
+    /// Whether gossip contradicts a replica's old answer that it is full. An idle log hears nothing.
+    fn has_made_room(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
+        let member = self.member(node);
+        member.is_full
+            && member.heard.is_some_and(|heard| env.now().ms_since(heard) >= FULL_ANSWER_MS)
+            && !env.cx.view.full.contains(&node)
     }
 }
