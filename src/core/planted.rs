@@ -350,7 +350,7 @@ bugs! {
     OutrankedWriteAccepted = "outranked-write-accepted",
     /// The leader of a tentative write shows it before a peer has accepted it. K1.
     TentativeWriteShown = "tentative-write-shown",
-    /// A peer accepts pipelined SETs although one of them loses there, or its key is locked. K1.
+    /// A peer accepts pipelined SETs although one of them loses there, or its key is locked. SS1.
     RunAcceptedUnchecked = "run-accepted-unchecked",
     /// The health of a node ignores that a bucket is paused. HC1.
     HealthIgnoresPause = "health-ignores-pause",

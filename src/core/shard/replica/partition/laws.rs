@@ -64,7 +64,7 @@ struct Cluster {
 }
 
 fn key() -> Key {
-    Key { token: Token(0), bucket: crate::hash::BucketId::default(), bytes: Bytes::new(), mark: 0 }
+    Key { token: Token(0), bucket: BucketId::default(), bytes: Bytes::new(), mark: 0 }
 }
 
 fn actor(index: usize) -> Actor {
