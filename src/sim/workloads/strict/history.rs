@@ -7,6 +7,7 @@ use peerage_core::hash::Key;
 use super::operation::Database;
 use super::workload::VALUE_STEP;
 use crate::oracle::{GroundTruth, order};
+use crate::scenario::Options;
 use crate::scenario::strict::CommandKind;
 use crate::workloads::model::{Call, Redis, Role, UNSEEN};
 
@@ -42,7 +43,7 @@ impl History {
         }
     }
 
-    pub(super) fn judge(self, truth: &mut GroundTruth, duration_us: u64) {
+    pub(super) fn judge(self, truth: &mut GroundTruth, options: &Options) {
         let disorders = self.calls.into_iter().filter_map(|(database, calls)| {
             let text = order::check(&Redis::STRICT, &simplified(calls)).err()?;
             Some((database, text))
@@ -51,8 +52,11 @@ impl History {
             let text = format!("in {}, {text}", database.bucket());
             truth.history.violate(SERIALIZABLE, &Key::plain(database.key("a")), text);
         }
-        let Self { successes, failures, .. } = self;
-        if successes < (SUCCESSES_PER_S_MIN * duration_us).div_ceil(1_000_000) {
+        if !options.network.allows_progress() {
+            return;
+        }
+        let (Self { successes, failures, .. }, duration_us) = (&self, options.duration_us);
+        if *successes < (SUCCESSES_PER_S_MIN * duration_us).div_ceil(1_000_000) {
             truth.violate(SERVED, format!("{successes} succeeded, and {failures} failed"));
         }
         for (kind, (successes, failures)) in self.by_kind {

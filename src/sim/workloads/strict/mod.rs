@@ -2,7 +2,7 @@
 //!
 //! - SS1: all their commands are strictly serializable, and those of a pipeline take effect in the
 //!   order sent. A retry returns the first result. Nothing excuses a violation.
-//! - SS2: enough of them succeed for that to mean something.
+//! - SS2: enough of them succeed for that to mean something, unless the network loses too much.
 //!
 //! A write of unknown outcome may take effect once, at any later time, or never. A key with a TTL
 //! may expire at any moment, because clocks are wrong, but then stays away.
@@ -369,7 +369,7 @@ pub(crate) fn read_final_state(world: &mut World) {
 pub(crate) fn check_history(world: &mut World) {
     if world.env.options.strict.clients > 0 {
         let history = std::mem::take(&mut world.clients.family_mut::<StrictClients>().history);
-        history.judge(&mut world.truth, world.env.options.duration_us);
+        history.judge(&mut world.truth, &world.env.options);
         world.env.books.check("SS1 SS2");
     }
 }
