@@ -48,7 +48,7 @@ pub(crate) use arguments::Arguments;
 pub(crate) use glob::Glob;
 pub use script::sha1_hex;
 
-use crate::api::{Fault, Rejection, Rerun};
+use crate::api::{Fault, Rejection, Rerun, Subcode};
 
 /// Why a command is answered with an error.
 #[derive(Debug)]
@@ -140,7 +140,7 @@ pub(crate) fn aborted(reason: String) -> Fault {
 
 /// The fault of an EXEC whose leader does not know whether an absent key has come and gone.
 pub(crate) fn watch_forgotten() -> Fault {
-    aborted(String::from("it is not known whether a watched key has changed, so WATCH it again"))
+    aborted(format!("{}, so WATCH it again", Subcode::WatchForgotten))
 }
 
 /// The fault of a script that lists the keys of a bucket which no single log orders.

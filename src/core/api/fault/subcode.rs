@@ -30,6 +30,8 @@ pub enum Subcode {
     ResultForgotten,
     /// The cause of `unavailable` is a missing replica.
     TooFewReplicas,
+    /// A leader does not know whether a watched key has come and gone.
+    WatchForgotten,
 }
 
 impl Subcode {
@@ -59,6 +61,7 @@ impl Subcode {
             Self::OutOfScope => "no permission",
             Self::ResultForgotten => "an earlier attempt was applied, and",
             Self::TooFewReplicas => "too few replicas",
+            Self::WatchForgotten => "it is not known whether a watched key has changed",
         }
     }
 }

@@ -199,6 +199,12 @@ impl Context<'_> {
         Origin::Peer { node, call: self.operations.call(id, request_index) }
     }
 
+    /// The origin of a request whose answer nothing waits for. Its call belongs to no operation.
+    pub(crate) fn nobody(&mut self) -> Origin {
+        let id = self.operations.open();
+        self.origin_of(id, 0)
+    }
+
     /// Takes the first step of an operation under a new id, and keeps it unless it has ended.
     pub(crate) fn start<O: Operation>(
         &mut self,

@@ -29,6 +29,8 @@ pub(crate) struct Cuts {
     pub(crate) pause: WritePause,
     /// When to look for idle snapshots and listings.
     pub(crate) next_cleanup: Option<Mono>,
+    /// When the log may next be asked to delete expired keys.
+    pub(crate) next_deletes: Mono,
     last_collects: BTreeMap<Vec<BucketId>, Arc<Collected>>,
     /// Each with the cursor of its next page, oldest first.
     listings: VecDeque<(Token, Mono, Arc<Cut>)>,

@@ -13,8 +13,8 @@ pub(crate) struct Collect {
     pub(crate) buckets: Vec<BucketId>,
     /// The id under which the shard keeps a snapshot of the keys that it reports on.
     pub(crate) snapshot: Option<CallId>,
-    /// Whether that snapshot also has the keys that have expired and are not purged yet.
-    pub(crate) keeps_expired: bool,
+    /// The cluster time by which expiry is judged; 0 for a flush, which deletes expired keys too.
+    pub(crate) unix_ms: u64,
     /// The transaction of a flush that confirms its cut. Its locks do not count.
     pub(crate) flush: Option<Arrival>,
     /// The partitions that are stuck: their replicas differ, or still have a lock.

@@ -50,7 +50,7 @@ use crate::api::size::Size;
 use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::{NodeId, Object};
 use crate::cluster::Layout;
-use crate::hash::Key;
+use crate::hash::{BucketId, Key};
 use crate::planted::{Bug, planted};
 pub(crate) use batches::{
     is_isolated_write, is_lone_replica, may_be_run, plan_as_transaction, plan_in_logs,
@@ -125,12 +125,17 @@ pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Pat
 }
 
 /// Whether a read or scan, whose level is resolved, has the log delete the expired values that it
-/// finds. A node without peers has one clock, and convergent values never pass through the log.
+/// finds.
 #[inline]
 pub(crate) fn makes_expiry_durable(layout: &Layout, read: &Request) -> bool {
     Demand::of_read(read).is_strict
-        && layout.has_peers()
-        && read.op.bucket().is_some_and(|it| !it.is_internal() && !layout.is_convergent(it))
+        && read.op.bucket().is_some_and(|bucket| has_durable_expiry(layout, bucket))
+}
+
+/// A node without peers has one clock, and convergent values never pass through the log.
+#[inline]
+pub(crate) fn has_durable_expiry(layout: &Layout, bucket: BucketId) -> bool {
+    layout.has_peers() && !bucket.is_internal() && !layout.is_convergent(bucket)
 }
 
 /// The path of a plain EXPIRE, or a plain delete without a context, once its leader has `found` the

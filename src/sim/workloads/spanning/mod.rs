@@ -20,6 +20,7 @@ mod workload;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use peerage_core::api::Subcode;
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 
@@ -169,7 +170,7 @@ impl Sent {
         match (reply, operation.form) {
             (Reply::Null, Form::Commit(_)) | (Reply::Error(_), Form::AbortedScript(_)) => {}
             // The leader is new, or the seed lets it remember few deletes.
-            (Reply::Error(error), Form::Commit(_)) if error.contains("so WATCH it again") => {}
+            (Reply::Error(error), Form::Commit(_)) if Subcode::WatchForgotten.is_in(error) => {}
             (Reply::Error(error), _) if as_result(error).is_none() => {
                 self.may_be_applied |= error.starts_with("UNKNOWN");
                 let is_fast = step_us(io.env) <= FAST_STEP_US && io.env.options.flooders == 0;

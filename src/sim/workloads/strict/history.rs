@@ -7,7 +7,7 @@ use peerage_core::hash::Key;
 use super::operation::Database;
 use super::workload::VALUE_STEP;
 use crate::oracle::{GroundTruth, order};
-use crate::scenario::Options;
+use crate::scenario::options::Options;
 use crate::scenario::strict::CommandKind;
 use crate::workloads::model::{Call, Redis, Role, UNSEEN};
 
@@ -55,8 +55,8 @@ impl History {
         if !options.network.allows_progress() {
             return;
         }
-        let (Self { successes, failures, .. }, duration_us) = (&self, options.duration_us);
-        if *successes < (SUCCESSES_PER_S_MIN * duration_us).div_ceil(1_000_000) {
+        let Self { successes, failures, .. } = self;
+        if successes < (SUCCESSES_PER_S_MIN * options.duration_us).div_ceil(1_000_000) {
             truth.violate(SERVED, format!("{successes} succeeded, and {failures} failed"));
         }
         for (kind, (successes, failures)) in self.by_kind {

@@ -23,7 +23,7 @@ use crate::limits::{BROADCAST_TIMEOUT_MS, KEY_EVENTS_QUEUED_MAX};
 use crate::marks::sometimes;
 use crate::redis::notifications::{EventFlags, KeyEvent};
 use crate::shard::calls::Context;
-use crate::shard::protocol::{Origin, Seq};
+use crate::shard::protocol::Seq;
 use crate::time::Mono;
 use expiry::Expiries;
 pub(crate) use expiry::on_fetched;
@@ -123,16 +123,10 @@ pub(crate) fn run(cx: &mut Context<'_>, notifier: &mut Notifier, redis: &mut Red
             return;
         }
         sometimes!("keyspace events were published");
-        let origin = nobody(cx);
+        let origin = cx.nobody();
         BroadcastOp::begin(cx, redis, origin, &broadcast, BROADCAST_TIMEOUT_MS)
             .expect("there are notices only with a layout");
     }
-}
-
-/// The origin of a request whose answer nothing waits for. Its call belongs to no operation.
-fn nobody(cx: &mut Context<'_>) -> Origin {
-    let id = cx.operations.open();
-    cx.origin_of(id, 0)
 }
 
 /// Takes the next durable events from the queue, as the notices of one broadcast.

@@ -60,6 +60,15 @@ impl ExpiredKeys {
         self.counts.get(&(partition, bucket)).copied().unwrap_or(0)
     }
 
+    /// The tokens of a bucket's keys from the first to the last of these.
+    pub(crate) fn tokens(
+        &self,
+        (first, last): (Token, Token),
+        bucket: BucketId,
+    ) -> impl Iterator<Item = Token> {
+        self.keys.range(first..=last).filter(move |(_, place)| place.1 == bucket).map(|it| *it.0)
+    }
+
     /// Takes all keys if the clock has gone back, because they may be live again.
     pub(super) fn take_doubtful(&mut self, unix_ms: u64) -> Vec<Token> {
         if unix_ms < self.latest_ms {

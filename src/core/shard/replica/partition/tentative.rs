@@ -62,8 +62,8 @@ impl Partition {
         })
     }
 
-    /// Whether a peer's write would not win here. `sent` holds only that write, and `stored` is this
-    /// replica's object.
+    /// Whether a peer's write would not win here. `sent` holds only that write, and `stored` is
+    /// this replica's object.
     pub(crate) fn outranks(&self, token: Token, stored: &Object, sent: &Object) -> bool {
         let Some(write) = sent.winner() else { return false };
         let mut rivals = self.versions(token, stored).filter(|entry| !sent.ctx.covers(entry.dot));

@@ -6,7 +6,7 @@
 //! 1. have the same keys: they have none, their clocks are equal, or one of these held earlier and
 //!    their versions have not changed since;
 //! 2. report the same versions as in the previous collect;
-//! 3. have no open vote, lock or unfinished batch for the buckets.
+//! 3. have no open vote, lock, unfinished batch or expired value (`expired.rs`) in the buckets.
 //!
 //! If all partitions are calm, the reports describe the instant between the two collects. Whatever
 //! a client could have seen by then was on a majority, as a value, a vote or a lock, so it is in
@@ -39,6 +39,7 @@
 //! write that is on no majority yet, which a read could miss after a later write has finished.
 
 mod calm;
+pub(crate) mod expired;
 pub(crate) mod replica;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,6 +93,8 @@ pub(crate) struct CutOp {
     purpose: Purpose,
     buckets: Vec<BucketId>,
     began: Mono,
+    /// The time by which expiry is judged (`expired.rs`).
+    unix_ms: u64,
     deadline: Deadline,
     stage: Stage,
     previous: Option<Arc<Collected>>,
@@ -260,12 +263,14 @@ impl CutOp {
         left_ms: u32,
     ) {
         let (id, now) = (cx.operations.open(), cx.now.mono);
+        let is_flush = matches!(purpose, Purpose::Flush | Purpose::Confirm(_));
         let operation = Box::new(Self {
             id,
             origin,
             purpose,
             buckets,
             began: now,
+            unix_ms: if is_flush { 0 } else { cx.now.unix_ms },
             deadline: Deadline::after(now, left_ms),
             stage: Stage::Barrier,
             previous,
@@ -317,7 +322,7 @@ impl CutOp {
             cut: self.cut_id(cx),
             buckets: self.buckets.clone(),
             snapshot: self.has_snapshots().then(|| cx.operations.call(self.id, self.first_call)),
-            keeps_expired: matches!(self.purpose, Purpose::Flush),
+            unix_ms: self.unix_ms,
             flush: if let Purpose::Confirm(flush) = self.purpose { Some(flush) } else { None },
             stuck: mem::take(&mut self.stuck),
         };
@@ -327,7 +332,11 @@ impl CutOp {
             demand: Demand::at(if asks_all { Consistency::All } else { Consistency::Quorum }),
         };
         let survey = Survey::begin_from(cx, self.id, self.first_call, question, self.deadline);
-        let Some(survey) = survey else { return self.fail(cx, cx.view.no_cluster()) };
+        let Some(mut survey) = survey else { return self.fail(cx, cx.view.no_cluster()) };
+        if obstacle == Some(Obstacle::NoMajority) {
+            // Answers to an earlier collect do not count, so slow replicas need more time.
+            survey.wait_longer(cx, cx.now.mono.ms_since(self.began));
+        }
         self.stage = Stage::Collecting(survey);
         Some(self)
     }

@@ -1,5 +1,6 @@
 //! What every shard does for a cut: it reports, keeps a snapshot, and pauses its writes.
 
+use super::expired::Expired;
 use crate::causality::{Dot, Object};
 use crate::hash::{Key, Token};
 use crate::limits::PAGE_BYTES_MAX;
@@ -16,23 +17,24 @@ use crate::shard::replication::{AntiEntropy, holds};
 /// Accounted size of a listed key besides its name.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
-/// Does what a collect asks for besides the reports. Returns `false` if it must get no answer,
+/// Does what a collect asks for besides the reports. Returns `None` if it must get no answer,
 /// because that would not describe the snapshot.
 pub(crate) fn prepare(
     cx: &mut Context<'_>,
     anti_entropy: &mut AntiEntropy,
     asked: &Collect,
-) -> bool {
+) -> Option<Expired> {
     for &partition in &asked.stuck {
         holds::postpones(cx, partition, Keys::All);
         anti_entropy.catch_up(cx, partition);
     }
-    let Some(id) = asked.snapshot else { return true };
-    let (now, unix_ms) = (cx.now.mono, if asked.keeps_expired { 0 } else { cx.now.unix_ms });
+    let (now, unix_ms) = (cx.now.mono, asked.unix_ms.min(cx.now.unix_ms));
+    let expired = Expired::find(cx, asked, unix_ms);
+    let Some(id) = asked.snapshot else { return Some(expired) };
     let snapshot = KeySnapshot::new(id, asked.buckets.clone(), unix_ms, cx.view.ring_epoch(), now);
     cx.cuts.plan_cleanup(now);
     cx.partitions.key_snapshots.bytes_max = cx.memory.snapshot_bytes();
-    cx.partitions.key_snapshots.open(asked.cut, snapshot)
+    cx.partitions.key_snapshots.open(asked.cut, snapshot).then_some(expired)
 }
 
 pub(crate) fn contents(
@@ -40,8 +42,10 @@ pub(crate) fn contents(
     owned: &Partition,
     tokens: (Token, Token),
     asked: &Collect,
+    expired: &Expired,
 ) -> Contents {
-    let (mut version, mut keys, mut stored) = (cx.cuts.first_version, 0, 0);
+    let (mut version, mut stored) = (cx.cuts.first_version, 0);
+    let mut keys = expired.later.get(&owned.id()).copied().unwrap_or(0);
     for (index, &bucket) in asked.buckets.iter().enumerate() {
         version = version.wrapping_add(owned.writes_to(bucket));
         if cx.table.count(owned.id(), bucket) > 0 {

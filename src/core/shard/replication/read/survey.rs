@@ -88,6 +88,11 @@ impl Survey {
         self.first_call + self.calls.len()
     }
 
+    /// Gives the nodes this many more milliseconds.
+    pub(crate) fn wait_longer(&mut self, cx: &Context<'_>, ms: u64) {
+        self.calls.wait(cx, Patience::Fixed(self.wake().ms_since(cx.now.mono) + ms));
+    }
+
     pub(crate) fn wake(&self) -> Mono {
         self.calls.wake()
     }

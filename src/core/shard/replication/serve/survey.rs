@@ -6,6 +6,7 @@ use crate::shard::calls::Context;
 use crate::shard::protocol::Seq;
 use crate::shard::protocol::survey::{Body, Finding, Report, Subject, SurveyMessage};
 use crate::shard::replica::{Duty, Keys, Partition, has_records};
+use crate::shard::replication::cut::expired::Expired;
 use crate::shard::replication::{AntiEntropy, cut, holds};
 use crate::time::Hlc;
 
@@ -23,12 +24,14 @@ pub(crate) fn on_message(
         Body::Notice { shard, notice } => return cut::replica::on_notice(cx, call, shard, notice),
         Body::Answer { .. } => return,
     };
-    if let Subject::Cut(collect) = &subject
+    let expired = if let Subject::Cut(collect) = &subject
         && shard == cx.id.0
-        && !cut::replica::prepare(cx, anti_entropy, collect)
     {
-        return;
-    }
+        cut::replica::prepare(cx, anti_entropy, collect)
+    } else {
+        Some(Expired::default())
+    };
+    let Some(expired) = expired else { return };
     let ring_size = cx.view.layout().map_or(1, |layout| layout.partitions);
     let duty = if subject == Subject::Clocks { Duty::BeSource } else { Duty::ServeReads };
     let keys = if let Subject::Bucket(bucket) = subject { Keys::Of(bucket) } else { Keys::All };
@@ -50,7 +53,7 @@ pub(crate) fn on_message(
             Subject::Bucket(_) | Subject::Records => Finding::Empty,
             Subject::Cutoff => Finding::Cutoff(Box::new(cutoff(cx, owned, time))),
             Subject::Cut(ref collect) => {
-                Finding::Contents(cut::replica::contents(cx, owned, tokens, collect))
+                Finding::Contents(cut::replica::contents(cx, owned, tokens, collect, &expired))
             }
             Subject::Clocks => {
                 let equal_ms = anti_entropy.equal_ms(cx.view, partition);
@@ -58,7 +61,9 @@ pub(crate) fn on_message(
             }
         };
         let is_in_doubt = if let Subject::Cut(collect) = &subject {
-            has_batch || cut::replica::is_in_doubt(owned, collect)
+            has_batch
+                || expired.undeleted.contains(&partition)
+                || cut::replica::is_in_doubt(owned, collect)
         } else {
             subject != Subject::Cutoff
                 && (owned.doubt.concerns(owned, None) || holds::delays_read(owned, keys))

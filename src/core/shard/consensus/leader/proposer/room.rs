@@ -130,7 +130,7 @@ impl Term {
         self.member(node).headroom.filter(|_| !self.has_made_room(env, node))
     }
 
-    /// Whether gossip contradicts a replica's old answer that it is full. An idle log hears nothing.
+    /// Whether gossip contradicts a replica's old answer that it is full. Idle logs hear nothing.
     fn has_made_room(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
         let member = self.member(node);
         member.is_full
