@@ -78,7 +78,7 @@ pub(crate) enum Level {
     Sloppy,
     /// A majority of the replicas
     Quorum,
-    /// A majority, and no read goes back; buckets start with this level
+    /// A majority, and the answers of one Redis server; buckets start with this level
     Strict,
     /// Every replica
     All,

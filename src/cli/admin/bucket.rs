@@ -148,7 +148,7 @@ struct PolicyFlags {
 /// Values of `--view`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum View {
-    /// Keep the newest value, and a few other siblings for a week
+    /// Show the newest value, and keep its siblings until it is replaced or expires
     Winner,
     /// Keep all siblings until a write supersedes them; refuse a write that would exceed 64
     Siblings,

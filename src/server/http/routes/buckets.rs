@@ -62,7 +62,7 @@ struct Item {
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(super) struct BatchWritten {
     count: u64,
-    /// False if the keys lie in several replica sets, so that a reader may briefly see only some.
+    /// False if it was written in parts, as in a convergent bucket whose keys share no replica.
     #[serde(default = "yes")]
     isolated: bool,
 }
