@@ -53,8 +53,8 @@ use crate::cluster::Layout;
 use crate::hash::{BucketId, Key};
 use crate::planted::{Bug, planted};
 pub(crate) use batches::{
-    is_isolated_write, is_lone_replica, may_be_run, plan_as_transaction, plan_in_logs,
-    possible_leaders,
+    is_isolated_write, is_lone_replica, may_be_run, may_be_split, plan_as_transaction,
+    plan_in_logs, possible_leaders,
 };
 pub(crate) use calls::{Isolation, Order, may_share_log, plan_isolation, plan_order, resolve_read};
 pub(crate) use transactions::{

@@ -39,7 +39,7 @@ use crate::shard::calls::{
 use crate::shard::protocol::{
     CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, Verdict, overloaded,
 };
-use crate::shard::view::plan::possible_leaders;
+use crate::shard::view::plan::{may_be_split, possible_leaders};
 use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, ReplicaSet, ShardView};
 use crate::time::{Hlc, Mono};
 use locks::HOLD_REQUESTS;
@@ -140,8 +140,7 @@ pub(crate) fn begin(
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
     if !place.replica_set.iter().any(|&node| cx.view.reaches(node))
         && let Op::Batch { kind, .. } = request.op
-        && kind != BatchKind::Isolated
-        && !(kind == BatchKind::Any && adds_siblings(cx.view, &request.op))
+        && may_be_split(&request, cx.view)
         && let parts = parts::split(cx.view, &request, kind)?
         && parts.len() > 1
     {
@@ -175,14 +174,6 @@ pub(crate) fn begin(
     }
     ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
     Ok(())
-}
-
-/// Whether a batch writes to a bucket with `allow_mult`. It must then stay in one piece, so that
-/// it can be refused whole at the sibling limit.
-fn adds_siblings(view: &ShardView, op: &Op) -> bool {
-    view.layout()
-        .zip(items(op).first())
-        .is_some_and(|(layout, item)| layout.allows_mult(item.key.bucket))
 }
 
 /// Whether a request is a batch that need not wait for a sick leader, because it can be a

@@ -23,7 +23,7 @@ use super::{Facts, Path, spans};
 use crate::api::{Attempt, BatchKind, Item, Op, Request, RequestId};
 use crate::causality::NodeId;
 use crate::cluster::Layout;
-use crate::hash::{Key, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::planted::{Bug, planted};
 use crate::shard::view::{Demand, Quorum, ShardView};
 
@@ -96,6 +96,25 @@ pub(super) fn plan_plain<'a>(
         leaders.iter().any(is_healthy).then_some(Path::PlainOrTransaction)
     } else {
         Some(Path::Plain)
+    }
+}
+
+/// Whether a batch that no reachable node can lead may be written in parts (`batch/parts.rs`).
+pub(crate) fn may_be_split(request: &Request, view: &ShardView) -> bool {
+    let (Some(layout), Op::Batch { items, kind }) = (view.layout(), &request.op) else {
+        return false;
+    };
+    let is_in = |has: fn(&Layout, BucketId) -> bool| {
+        items.first().is_some_and(|item| has(layout, item.key.bucket))
+    };
+    match kind {
+        BatchKind::Isolated => false,
+        BatchKind::Replay(_) => true,
+        // With `allow_mult`, it must be refused whole at the sibling limit.
+        _ if is_in(Layout::allows_mult) => false,
+        _ if is_in(Layout::is_convergent) => true,
+        // Only a retry is plain although the table says otherwise. Its first attempt was atomic.
+        _ => plan_plain(request, items.iter().map(|item| &item.key), view) != Some(Path::Plain),
     }
 }
 
