@@ -77,7 +77,8 @@ impl RoundId {
 }
 
 impl Dot {
-    pub(crate) fn is_round_marker(self) -> bool {
+    /// Whether this retry marker names a round of a log.
+    pub fn is_round_marker(self) -> bool {
         (FIRST..=LAST).contains(&self.seq)
     }
 

@@ -163,5 +163,5 @@ pub(crate) use cluster::paxos::Promises;
 pub(crate) use durable_output::Acks;
 pub use history::Violation;
 pub(crate) use history::{Claim, Fate, History, Mint, Reader, Scan, Seen, Witnessed, WriteId};
-pub(crate) use history::{Reach, Read};
+pub(crate) use history::{Hidden, Reach, Read};
 pub(crate) use truth::GroundTruth;

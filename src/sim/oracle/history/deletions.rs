@@ -99,7 +99,8 @@ impl History {
                 .any(|it| self.was_overtaken(partition, facts, it) && knows(&it.dot))
     }
 
-    /// Whether a plain delete has marked a value from the log, after its request had begun.
+    /// Whether a plain delete has marked a value from the log without having seen it, after the
+    /// value's request had begun.
     pub(super) fn was_overtaken(
         &self,
         partition: PartitionId,
@@ -114,7 +115,7 @@ impl History {
         let began_us =
             own.write.and_then(|id| self.writes.get(&id)).map_or(own.at_us, |it| it.began_us);
         let mut plain = facts.dots.iter().filter(|dot| !dot.actor.is_log()).filter_map(event);
-        plain.any(|it| it.value.is_none() && it.at_us >= began_us)
+        plain.any(|it| it.value.is_none() && it.at_us >= began_us && !it.past.contains(&entry.dot))
     }
 
     /// The changes of expiry whose value a delete or another value has replaced. They count as

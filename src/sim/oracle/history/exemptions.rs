@@ -7,31 +7,13 @@ use crate::trace::excuses::{Cause, Reason};
 
 pub(super) const EXPIRED_LOSER: Reason = Reason::anomaly("a loser expired with its winner");
 pub(super) const FORFEIT: Reason = Reason::loss("a forged context removed a value");
-const OVERTAKEN: Reason = Reason::anomaly("a plain delete overtook a write of the log");
+pub(super) const OVERTAKEN: Reason = Reason::anomaly("a plain delete overtook a write of the log");
 const EMPTY_RETRY: Reason = Reason::anomaly("the copies of an empty retry counted for its write");
 
 impl History {
     /// Excuses a violation of `key` if there is a cause, and returns whether there is.
     pub(crate) fn excuse(&mut self, reason: Reason, key: &Key, cause: Option<Cause>) -> bool {
         self.excuses.grant(reason, Some(key), cause)
-    }
-
-    /// Excuses an item of a batch that the log has stored without its value, because a plain delete
-    /// of its key overlapped the batch. The delete counts as ordered after it.
-    pub(super) fn excuse_overtaken_item(&mut self, id: WriteId) -> bool {
-        let Some(write) = self.writes.get(&id) else { return false };
-        let (key, began_us) = (write.key.clone(), write.began_us);
-        let Some(facts) = self.keys.get(&key) else { return false };
-        let first_removal_us = |is_log: bool| {
-            let dots = facts.dots.iter().filter(|dot| dot.actor.is_log() == is_log);
-            let events = dots.filter_map(|&dot| self.events.get(&(facts.home?, dot)));
-            let removals = events.filter(|it| it.value.is_none() && it.at_us >= began_us);
-            removals.map(|it| it.at_us).min()
-        };
-        let times_us = first_removal_us(false).zip(first_removal_us(true));
-        let in_order = times_us.filter(|(plain_us, log_us)| plain_us <= log_us);
-        let cause = in_order.map(|(_, log_us)| Cause::new("concurrent writes", began_us..=log_us));
-        self.excuse(OVERTAKEN, &key, cause)
     }
 
     /// Counts a write that has passed O1 or Q2 only by the event of an empty retry.

@@ -7,6 +7,7 @@
 //! dot identifies one write), T1 (no deleted value returns), and that a refused write is never
 //! applied.
 
+mod batches;
 mod causal_past;
 mod deletions;
 mod dots;
@@ -34,7 +35,8 @@ use peerage_core::hash::{Key, PartitionId};
 
 use crate::scenario::Place;
 use crate::scenario::sites::SITES_MAX;
-use crate::trace::excuses::{Cause, Excuses, LOST_WRITE};
+use crate::trace::excuses::{Cause, Excuses};
+pub(crate) use batches::Hidden;
 use causal_past::join_shown;
 use dots::Dots;
 use exemptions::FORFEIT;
@@ -235,6 +237,8 @@ struct Minted {
     request: Option<RequestId>,
     /// Whether a replica that held its value has stored the removal of it.
     is_removed: bool,
+    /// Set if it may be an item of a batch whose value no record shows.
+    hidden: Option<Hidden>,
 }
 
 /// A new event, as created by the replica that coordinated its write.
@@ -372,6 +376,7 @@ impl History {
             disputed_by: None,
             request: mint.request,
             is_removed: false,
+            hidden: None,
         };
         self.events.insert((partition, dot), minted);
         if let Some(request) = mint.request.filter(|_| mint.value.is_none()) {
@@ -644,25 +649,6 @@ impl History {
                 self.violate_write(invariant, key, self.minted_us(partition, dot), text);
             }
         }
-    }
-
-    /// Checks batch atomicity, and describes the violation if only some of the writes are stored.
-    /// If a disk acknowledged a part without storing it, the keys are excused instead.
-    pub(crate) fn partial_batch(&mut self, batch: &[WriteId]) -> Option<(Key, String)> {
-        let stored = |id: &&WriteId| {
-            self.writes.get(id).is_some_and(|write| {
-                let home = self.keys.get(&write.key).and_then(|facts| facts.home);
-                let event = |dot: &Dot| self.events.get(&(home?, *dot));
-                write.dots.iter().filter_map(event).any(|event| event.stored)
-            })
-        };
-        let done = batch.iter().filter(stored).count();
-        let missing: Vec<&WriteId> = batch.iter().filter(|id| done > 0 && !stored(id)).collect();
-        let missing = missing.into_iter().find(|&&id| !self.excuse_overtaken_item(id))?;
-        let key = self.writes.get(missing).map_or_else(|| Key::plain(""), |w| w.key.clone());
-        let cause = batch.iter().find_map(|id| self.loss_of_write(*id));
-        let text = format!("{done} of the {} writes of {batch:?} are stored", batch.len());
-        (!self.excuse(LOST_WRITE, &key, cause)).then_some((key, text))
     }
 
     /// Every key that clients wrote to.

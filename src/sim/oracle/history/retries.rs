@@ -58,6 +58,11 @@ impl History {
         self.named.insert(id, request);
     }
 
+    /// Whether a request only changes the expiry of this key.
+    pub(crate) fn is_renewal(&self, key: &Key, request: RequestId) -> bool {
+        self.renewals.contains_key(&(key.clone(), request))
+    }
+
     /// Attributes an event to the right write. An expiry change carries another write's value, so
     /// it is identified by its request id.
     pub(super) fn by_renewal<'a>(&self, mint: Mint<'a>) -> Mint<'a> {

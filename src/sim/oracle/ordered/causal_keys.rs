@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use peerage_core::api::RequestId;
 use peerage_core::causality::Dot;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::message::ReplicaItem;
@@ -12,7 +13,7 @@ use peerage_core::shard::{AcceptedEntry, Record};
 
 use super::{Ordered, Values};
 use crate::oracle::write_observer::PutId;
-use crate::oracle::{History, Mint};
+use crate::oracle::{Hidden, History, Mint};
 use crate::scenario::Place;
 use crate::scenario::keyspace::is_pipeline_key;
 
@@ -63,37 +64,57 @@ impl Ordered {
             let slot = self.proposals.get(&(partition, stored)).map(|(slot, _)| slot);
             let item = match slot.iter().flat_map(|it| &it.items).find(|item| item.key == *key) {
                 Some(item) => item,
-
                 None => &without_vote(record),
             };
-            // Only the last value of the slot is known. Earlier ones differ in their expiry.
-            let entry = item.object.entries.iter().find(|entry| item.dots.contains(&entry.dot));
-            for &dot in &item.dots {
-                let events = history.events_of(key);
-                if events.contains(&dot) {
-                    continue;
-                }
-                let is_replaced = |other: &Dot| item.object.supersedes(*other);
-                let replaced: Vec<Dot> = events.into_iter().filter(is_replaced).collect();
-                history.minted(Mint {
-                    place,
-                    partition,
-                    dot,
-                    key,
-                    value: entry.map(|entry| &entry.payload),
-                    expiry_ms: entry.map_or(0, |entry| entry.expiry_ms),
-                    replaced: &replaced,
-                    request: slot
-                        .iter()
-                        .flat_map(|it| &it.requests)
-                        .find(|it| it.0 == dot)
-                        .map(|it| it.1),
-                    write: entry
-                        .and_then(|it| values.get(&(key.clone(), it.payload.clone())).copied()),
-                });
-            }
+            let requests = slot.map_or(&[][..], |slot| &slot.requests);
+            mint_all(history, values, (place, partition), item, requests);
             // No replica may ever store the value, if a retry marker deletes it on arrival.
             history.put(key, &item.object);
+        }
+    }
+}
+
+/// Records the events of one key in a slot. The slot has only the key's last value, which belongs
+/// to the last write that did more than change the expiry.
+fn mint_all(
+    history: &mut History,
+    values: &Values,
+    (place, partition): (Place, PartitionId),
+    ReplicaItem { key, object, dots, .. }: &ReplicaItem,
+    requests: &[(Dot, RequestId)],
+) {
+    let entry = object.entries.iter().find(|entry| dots.contains(&entry.dot));
+    let write = entry.and_then(|it| values.get(&(key.clone(), it.payload.clone())).copied());
+    let request_of = |dot: Dot| requests.iter().find(|it| it.0 == dot).map(|it| it.1);
+    let renews =
+        |history: &History, dot| request_of(dot).is_some_and(|id| history.is_renewal(key, id));
+    let origin = dots.iter().copied().rfind(|&dot| !renews(history, dot));
+    for &dot in dots {
+        let events = history.events_of(key);
+        if events.contains(&dot) {
+            continue;
+        }
+        let replaced: Vec<Dot> = events.into_iter().filter(|&it| object.supersedes(it)).collect();
+        let write = write.filter(|_| Some(dot) == origin || renews(history, dot));
+        history.minted(Mint {
+            place,
+            partition,
+            dot,
+            key,
+            value: entry.map(|entry| &entry.payload),
+            expiry_ms: entry.map_or(0, |entry| entry.expiry_ms),
+            replaced: &replaced,
+            request: request_of(dot),
+            write,
+        });
+        // The slot names the requests of single keys, but no batch.
+        if write.is_some() || request_of(dot).is_some() {
+            continue;
+        }
+        if Some(&dot) != dots.last() {
+            history.note_hidden((partition, dot), Hidden::Overwritten);
+        } else if entry.is_none() && object.ctx.retry_markers().any(Dot::is_round_marker) {
+            history.note_hidden((partition, dot), Hidden::Overtaken);
         }
     }
 }
