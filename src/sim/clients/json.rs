@@ -34,6 +34,9 @@ use crate::trace::{Lane, payload};
 
 /// Client timeout, after which the outcome counts as unknown.
 pub(crate) const CLIENT_TIMEOUT_US: u64 = 6_000_000;
+/// The same for a batch, which may be a transaction across partitions. That can wait ten seconds
+/// for its keys, and each of its later rounds has a timeout of its own.
+const BATCH_TIMEOUT_US: u64 = 20_000_000;
 
 /// The invariant that is reported when a reply differs from a step's `expect`.
 pub(crate) const SCENARIO: &str = "the scenario expects";
@@ -367,6 +370,7 @@ impl Client {
         let is_truncated = half.is_some();
         let ring_epoch = io.truth.ring.oldest_epochs.values().copied().min().unwrap_or(0);
         let reach = Reach::of(kind.level(), &io.truth.sites, place);
+        let mut timeout_us = kind.timeout_us();
         for &id in kind.writes() {
             io.truth.history.attempted(id, reach);
             io.truth.history.note_level(id, kind.level());
@@ -383,7 +387,6 @@ impl Client {
         });
 
         let mut bytes = Bytes::from(line);
-        let mut timeout_us = CLIENT_TIMEOUT_US;
         if let Some(fault) = half {
             io.env.tally.half_requests += 1;
             io.env.books.inject(Fault::Client(self.index, fault).word(), true);
@@ -436,10 +439,7 @@ impl Client {
         let Pending { began_us, ring_epoch, .. } = pending;
         let reach = pending.reach_of(&answer);
         if fate == Fate::Acknowledged {
-            for &id in pending.kind.writes() {
-                io.truth.history.acknowledged_in_sites(id, reach);
-                durable_output::check_acknowledged_in_sites(io.truth, id, (reach, ring_epoch));
-            }
+            durable_output::on_acknowledged(io.truth, pending.kind.writes(), (reach, ring_epoch));
         }
         match pending.kind {
             Kind::Read { key, siblings, level } => {
@@ -561,8 +561,8 @@ impl Client {
             && io.hosts[place].paused_until_us <= pending.began_us
             && !pending.is_truncated
         {
-            let (client, node, seconds) = (self.index, place + 1, CLIENT_TIMEOUT_US / 1_000_000);
             let kind = &pending.kind;
+            let (client, node, seconds) = (self.index, place + 1, kind.timeout_us() / 1_000_000);
             let text =
                 format!("client {client} got no reply from n{node} within {seconds} s: {kind:?}");
             io.truth.violate("V1 every request gets a reply", text);
@@ -751,6 +751,10 @@ impl Kind {
     pub(crate) fn query(query: Query) -> Prepared {
         let line = query.line();
         (Self::Query(query), line)
+    }
+
+    fn timeout_us(&self) -> u64 {
+        if matches!(self, Self::Bulk { .. }) { BATCH_TIMEOUT_US } else { CLIENT_TIMEOUT_US }
     }
 
     /// The level of a request that the causal history judges by its level.

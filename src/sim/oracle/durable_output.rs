@@ -216,8 +216,26 @@ pub(crate) fn check_acknowledged(
     }
 }
 
+/// Records and checks what the acknowledgement of a request means in each site.
+pub(crate) fn on_acknowledged(
+    truth: &mut GroundTruth,
+    ids: &[WriteId],
+    (reach, first_epoch): (Reach, u32),
+) {
+    // Until a second site joins, `local` is `quorum`. A transaction across partitions is then
+    // acknowledged while its writes are still intents.
+    let mut layouts = truth.ring.by_epoch.range(first_epoch..).map(|(_, layout)| layout);
+    let may_be_intent = ids.len() > 1 && layouts.any(|layout| !layout.has_sites());
+    for &id in ids {
+        truth.history.acknowledged_in_sites(id, reach);
+        if !(may_be_intent && truth.history.dots_of(id).all(|dot| dot.actor.is_log())) {
+            check_acknowledged_in_sites(truth, id, (reach, first_epoch));
+        }
+    }
+}
+
 /// Checks that a write at `local` or `each` is on a majority of the replicas of each of its sites.
-pub(crate) fn check_acknowledged_in_sites(
+fn check_acknowledged_in_sites(
     truth: &mut GroundTruth,
     id: WriteId,
     (reach, first_epoch): (Reach, u32),

@@ -22,7 +22,7 @@ use peerage_core::bounds::Bound;
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::RollbackStatus;
 use peerage_core::hash::{Key, PartitionId};
-use peerage_core::shard::Batch;
+use peerage_core::shard::{Batch, LEDGER_BUCKET};
 
 use super::GroundTruth;
 use crate::machines::{Env, Host, Hosts};
@@ -210,7 +210,9 @@ impl Rollback {
         let is_forked = shows_fork || self.forked.contains(&partition);
         let is_exposed = self.exposed.contains(&key.bytes)
             || is_forked && self.exposed_to_fork.contains(&key.bytes);
-        (is_exposed && !key.bytes.is_empty() && held[usize::from(partition.0)]).then_some(partition)
+        // A violation without a key has an empty name, and so has the ledger of a log.
+        let is_named = !key.bytes.is_empty() || key.bucket == LEDGER_BUCKET;
+        (is_exposed && is_named && held[usize::from(partition.0)]).then_some(partition)
     }
 
     fn may_have_lost(&self, key: &Key, partition: PartitionId) -> bool {
