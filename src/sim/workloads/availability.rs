@@ -287,20 +287,25 @@ fn draw_others(io: &Io<'_>, random: &mut impl rand::Rng) -> Vec<String> {
     }
     let [a, b, c] =
         ["a", "b", "c"].map(|it| format!("log:probe{it}{}", random.random_range(0..KEYS)));
-    let (value, mut database) = (io.env.now_us, String::from("SELECT 1"));
+    let (value, mut database, mut level) = (io.env.now_us, String::from("SELECT 1"), "strict");
     let command = match random.random_range(0..9_u8) {
         0 => format!("MSET {a} {value} {b} {value}"),
         1 => format!("MSET {a} {value} {b} {value} {c} {value}"),
         2 => format!("SET {a} {value}"),
         3 => format!("GET {a}"),
-        4 => String::from(if random.random() { "SCAN 0" } else { "DBSIZE" }),
+        4 if random.random() => String::from("SCAN 0"),
+        4 => {
+            // A cut is refused while the writes under way outlast the longest pause.
+            level = if io.env.options.flooders > 0 { "quorum" } else { level };
+            String::from("DBSIZE")
+        }
         5 | 6 if io.env.options.mergers > 0 && !io.env.has_primary() => {
             database = format!("KV.BUCKET {}", super::convergent::BUCKET);
             format!("INCR {a}")
         }
         _ => return Vec::new(),
     };
-    vec![database, String::from("KV.CONSISTENCY LEVEL strict"), command]
+    vec![database, format!("KV.CONSISTENCY LEVEL {level}"), command]
 }
 
 fn is_majority_healthy(io: &Io<'_>, replicas: &[NodeId]) -> bool {

@@ -4,6 +4,9 @@
 //! real time. A write of unknown outcome may take effect at any time, except that the log must
 //! have finished it once all nodes have been healthy for [`PENDING_US`].
 //!
+//! Beside random clock faults a SET uses `strict`, because no weaker level makes it win over an
+//! earlier write whatever the clocks say.
+//!
 //! Racers start together in bursts, and move on to new keys often, which keeps histories short.
 //!
 //! A value may also expire early or late by twice the largest clock error in the life of its key.
@@ -162,7 +165,8 @@ impl Races {
             (_, Some(place)) if random.random() => place,
             (_, _) => random.random_range(0..io.hosts.len()),
         };
-        if !io.send_resp(client, via, &operation.pipeline()) {
+        let has_clock_faults = io.env.options.clock_every_us > 0;
+        if !io.send_resp(client, via, &operation.pipeline(has_clock_faults)) {
             return self.last_reads.extend(self.is_finished.then_some(operation));
         }
         let is_plain_read = operation.form == Form::Single && operation.commands[0].is_read();

@@ -180,9 +180,11 @@ impl Operation {
     }
 
     /// Its pipeline. The last reply is its result.
-    pub(super) fn pipeline(&self) -> Vec<Words> {
+    pub(super) fn pipeline(&self, has_clock_faults: bool) -> Vec<Words> {
         let (key, database) = (self.key.name(), self.key.database());
-        let level = if self.form == Form::Strict { "strict" } else { "quorum" };
+        let sets = self.commands.iter().any(|it| matches!(it, Command::Set(..)));
+        let is_strict = self.form == Form::Strict || sets && has_clock_faults;
+        let level = if is_strict { "strict" } else { "quorum" };
         let commands: Vec<Words> = self.commands.iter().map(|it| words(&it.line(&key))).collect();
         let script = |source: &str, arguments: &[String]| {
             let start = ["EVAL", source, "1", &key].map(String::from);
