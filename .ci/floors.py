@@ -48,13 +48,11 @@ EXCUSE_CEILINGS = {
     # Anomalies.
     "a batch was replayed after its part was forgotten": 4,
     "a cache had the newest value, and a later read missed it": 4,
-    "a counted subscriber left before its confirmation": 9,
     "a damaged replica took back an expired value": 4,
     "a damaged replica voted behind a gap in its log": 4,
     "a fault destroyed a hint before the reply arrived": 4,
     "a hint was deleted after a disk lost its write": 6,
     "a loser expired with its winner": 36,
-    "a plain delete overtook a write of the log": 23,
     "a read of a damaged replica could have missed a write": 4,
     "a replaced value returned at the limit on retry markers": 4,
     "a starting node took its clone for a rollback": 4,

@@ -21,12 +21,9 @@ use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Poll, words};
 use crate::machines::Family;
 use crate::machines::clock::UNIX_MS_START;
-use crate::trace::excuses::{Cause, Reason};
 
 const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";
-const LEFT_UNCONFIRMED: Reason =
-    Reason::anomaly("a counted subscriber left before its confirmation");
 const ORDERED: &str = "U5 acknowledged messages arrive in order, once";
 const NOTIFIED: &str = "U3 a keyspace event is heard once";
 /// The channels of the keys that the publisher sets end with the number of a message.
@@ -47,12 +44,14 @@ pub(crate) struct PubSub {
     pub(crate) connections: Range<usize>,
     /// When each connection's subscription was confirmed.
     subscribed: BTreeMap<usize, u64>,
-    /// The connections that wait for their confirmation, behind which their messages are queued.
-    subscribing: BTreeSet<usize>,
-    /// The times at which such a connection was closed.
-    abandoned_us: Vec<u64>,
-    /// The messages that have reached fewer subscribers than counted, with time and count.
-    awaited: BTreeMap<u64, (u64, u64)>,
+    /// The connections that wait for their confirmation, behind which their messages are queued,
+    /// each with the time at which it asked.
+    subscribing: BTreeMap<usize, u64>,
+    /// The lifetimes of the connections that were closed meanwhile.
+    abandoned_us: Vec<Range<u64>>,
+    /// The messages that have reached fewer subscribers than counted, with the period of their
+    /// PUBLISH and the count.
+    awaited: BTreeMap<u64, (Range<u64>, u64)>,
     /// The messages that subscribers may get, each with the connections and sessions that did.
     receivers: BTreeMap<u64, BTreeSet<(usize, u64)>>,
     last_message: u64,
@@ -148,17 +147,17 @@ impl PubSub {
         }
     }
 
-    /// Checks that messages reach as many subscribers as were counted.
+    /// Checks that messages reach as many subscribers as were counted. As with one Redis server,
+    /// that may include a connection which is closed before it has read anything.
     fn check_counts(&mut self, io: &mut Io<'_>) {
-        self.awaited.retain(|message, &mut (sent_us, count)| {
+        self.awaited.retain(|message, (period_us, count)| {
             let received = self.receivers.get(message).map_or(0, BTreeSet::len);
-            let abandoned = self.abandoned_us.iter().filter(|&&at| at >= sent_us).count();
+            let overlaps =
+                |it: &&Range<u64>| it.start <= period_us.end && it.end >= period_us.start;
+            let abandoned = self.abandoned_us.iter().filter(overlaps).count();
             let missing = count.saturating_sub((received + abandoned) as u64);
-            if missing == 0 && (received as u64) < count {
-                let cause = Cause::new("a client that hung up", sent_us..=io.env.now_us);
-                io.env.books.excuse_keyless(LEFT_UNCONFIRMED, Some(cause));
-            }
-            let may_arrive = missing <= self.subscribing.len() as u64;
+            let waiting = self.subscribing.values().filter(|&&at_us| at_us <= period_us.end);
+            let may_arrive = missing <= waiting.count() as u64;
             if !may_arrive {
                 let text =
                     format!("message {message} was counted {count} times and reached {received}");
@@ -169,7 +168,7 @@ impl PubSub {
     }
 
     fn check_delivered(&mut self, io: &mut Io<'_>, sent_us: u64, count: u64) {
-        self.awaited.insert(self.last_message, (sent_us, count));
+        self.awaited.insert(self.last_message, (sent_us..io.env.now_us, count));
         self.sequenced.insert(self.last_message, true);
         self.check_counts(io);
         io.truth.sample_health(io.env, io.hosts);
@@ -243,13 +242,14 @@ impl ClientFamily for PubSub {
         for client in clients {
             if !io.is_connected(client) || random.random_range(0..50) == 0 {
                 self.subscribed.remove(&client);
-                self.abandoned_us.extend(self.subscribing.remove(&client).then_some(io.env.now_us));
+                let asked_us = self.subscribing.remove(&client);
+                self.abandoned_us.extend(asked_us.map(|at_us| at_us..io.env.now_us));
                 io.hang_up(client);
                 let command = if random.random() { "SUBSCRIBE news" } else { "PSUBSCRIBE n*s" };
                 let via = random.random_range(0..io.hosts.len());
                 let events = words(&format!("PSUBSCRIBE {KEY_CHANNEL}*"));
                 if io.send_resp(client, via, &[events, words(command)]) {
-                    self.subscribing.insert(client);
+                    self.subscribing.insert(client, io.env.now_us);
                 }
             }
         }

@@ -6,9 +6,8 @@
 use peerage_core::causality::Dot;
 use peerage_core::hash::Key;
 
-use super::exemptions::OVERTAKEN;
-use super::{Event, History, WriteId};
-use crate::trace::excuses::{Cause, LOST_WRITE};
+use super::{Event, History, Minted, WriteId};
+use crate::trace::excuses::LOST_WRITE;
 
 /// Why a write of the log has left no value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,15 +47,19 @@ impl History {
     /// Takes the first stored event without a value that can be this write, if there is one.
     fn claim_hidden(&mut self, id: WriteId) -> bool {
         let Some(write) = self.writes.get(&id) else { return false };
-        let (key, began_us) = (write.key.clone(), write.began_us);
-        let Some(facts) = self.keys.get(&key) else { return false };
-        let first = facts.dots.iter().filter_map(|&dot| Some((facts.home?, dot))).find(|event| {
-            let minted = self.events.get(event);
-            minted.is_some_and(|it| it.hidden.is_some() && it.stored && it.at_us >= began_us)
-        });
-        let Some(event) = first.and_then(|event| self.events.get_mut(&event)) else { return false };
-        let cause = Cause::new("concurrent writes", began_us..=event.at_us);
-        event.hidden.take() == Some(Hidden::Overwritten)
-            || self.excuse(OVERTAKEN, &key, Some(cause))
+        let Some(facts) = self.keys.get(&write.key) else { return false };
+        let is_marked = |until_us| {
+            let period_us = write.began_us..=until_us;
+            facts.notes_us.iter().any(|(note, at)| note.is_round_marker() && period_us.contains(at))
+        };
+        let may_be_it = |event: &Minted| match event.hidden {
+            Some(Hidden::Overwritten) => event.at_us >= write.began_us,
+            Some(Hidden::Overtaken) => is_marked(event.at_us),
+            None => false,
+        };
+        let mut events = facts.dots.iter().filter_map(|&dot| Some((facts.home?, dot)));
+        let first = events
+            .find(|event| self.events.get(event).is_some_and(|it| it.stored && may_be_it(it)));
+        first.and_then(|event| self.events.get_mut(&event)?.hidden.take()).is_some()
     }
 }

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use peerage_core::bounds::Bound;
-use peerage_core::causality::{Dot, Entry, Object};
+use peerage_core::causality::{Dot, Entry, Object, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
 
 use super::dots::Dots;
@@ -69,7 +69,12 @@ impl History {
     pub(crate) fn put(&mut self, key: &Key, object: &Object) {
         let Some(facts) = self.keys.get_mut(key) else { return };
         facts.was_crowded |= object.ctx.retry_markers().count() >= Bound::RetryMarkers.count();
-        object.ctx.retry_markers().for_each(|note| facts.notes.raise_to(note));
+        for note in object.ctx.retry_markers() {
+            if facts.notes.get(note.actor) < note.seq {
+                facts.notes.raise_to(note);
+                facts.notes_us.push((note, self.now_us));
+            }
+        }
         let is_new = |entry: &&Entry| !facts.entries.contains_key(&entry.dot);
         let new: Vec<&Entry> = object.entries.iter().filter(is_new).collect();
         facts.entries.extend(new.iter().map(|&entry| (entry.dot, entry.clone())));
@@ -99,14 +104,9 @@ impl History {
                 .any(|it| self.was_overtaken(partition, facts, it) && knows(&it.dot))
     }
 
-    /// Whether a plain delete has marked a value from the log without having seen it, after the
-    /// value's request had begun.
-    pub(super) fn was_overtaken(
-        &self,
-        partition: PartitionId,
-        facts: &Facts,
-        entry: &Entry,
-    ) -> bool {
+    /// Whether a plain delete has marked a value from the log, and did so only after the value's
+    /// request had begun. The delete is then ordered after that write.
+    fn was_overtaken(&self, partition: PartitionId, facts: &Facts, entry: &Entry) -> bool {
         if !entry.dot.actor.is_log() || !facts.notes.deletes(entry) {
             return false;
         }
@@ -114,8 +114,12 @@ impl History {
         let Some(own) = event(&entry.dot) else { return false };
         let began_us =
             own.write.and_then(|id| self.writes.get(&id)).map_or(own.at_us, |it| it.began_us);
+        let mut earlier = VersionVector::new();
+        for &(note, _) in facts.notes_us.iter().take_while(|&&(_, at_us)| at_us < began_us) {
+            earlier.raise_to(note);
+        }
         let mut plain = facts.dots.iter().filter(|dot| !dot.actor.is_log()).filter_map(event);
-        plain.any(|it| it.value.is_none() && it.at_us >= began_us && !it.past.contains(&entry.dot))
+        !earlier.deletes(entry) && plain.any(|it| it.value.is_none() && it.at_us >= began_us)
     }
 
     /// The changes of expiry whose value a delete or another value has replaced. They count as

@@ -7,7 +7,6 @@ use crate::trace::excuses::{Cause, Reason};
 
 pub(super) const EXPIRED_LOSER: Reason = Reason::anomaly("a loser expired with its winner");
 pub(super) const FORFEIT: Reason = Reason::loss("a forged context removed a value");
-pub(super) const OVERTAKEN: Reason = Reason::anomaly("a plain delete overtook a write of the log");
 const EMPTY_RETRY: Reason = Reason::anomaly("the copies of an empty retry counted for its write");
 
 impl History {
@@ -38,8 +37,6 @@ impl History {
                 at_ms <= self.highest_unix_ms && !facts.replaced.contains(dot)
             });
             excuses.grant(EXPIRED_LOSER, Some(key), loser.map(|(&dot, _)| cause(dot)));
-            let overtaken = facts.entries.values().find(|it| self.was_overtaken(home, facts, it));
-            excuses.grant(OVERTAKEN, Some(key), overtaken.map(|entry| cause(entry.dot)));
         }
         self.excuses = excuses;
     }

@@ -164,6 +164,8 @@ struct Facts {
     entries: BTreeMap<Dot, Entry>,
     /// Every retry marker that a replica has put.
     notes: VersionVector,
+    /// The same, each with the time of its first put.
+    notes_us: Vec<(Dot, u64)>,
     /// Whether the key has reached the limit on retry markers.
     was_crowded: bool,
     /// When each loser expires with its winner.
