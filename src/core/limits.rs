@@ -34,7 +34,7 @@ pub const COMMAND_KEYS_MAX: usize = 500_000;
 /// Most keys that a flush deletes at one instant. It deletes more of them page by page.
 pub(crate) const ATOMIC_FLUSH_KEYS_MAX: usize = 8_192;
 /// Most expired keys of a shard that DBSIZE and KEYS delete first. They only hide more of them.
-pub(crate) const CUT_EXPIRED_KEYS_MAX: u64 = 128;
+pub(crate) const CUT_EXPIRED_KEYS_MAX: usize = 128;
 /// Keys that newline-JSON's KEYS returns for a `cursor` without a `limit`.
 pub const KEYS_LIMIT_DEFAULT: usize = 10_000;
 /// Longest client context token, in bytes. A longer one is refused with `bad_context`.

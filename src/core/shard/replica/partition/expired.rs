@@ -60,13 +60,14 @@ impl ExpiredKeys {
         self.counts.get(&(partition, bucket)).copied().unwrap_or(0)
     }
 
-    /// The tokens of a bucket's keys from the first to the last of these.
-    pub(crate) fn tokens(
-        &self,
-        (first, last): (Token, Token),
-        bucket: BucketId,
-    ) -> impl Iterator<Item = Token> {
-        self.keys.range(first..=last).filter(move |(_, place)| place.1 == bucket).map(|it| *it.0)
+    /// The tokens of a bucket's keys, in a ring of this many partitions.
+    pub(crate) fn tokens(&self, bucket: BucketId, ring_size: u16) -> impl Iterator<Item = Token> {
+        let places = self.counts.iter().filter(move |&(place, &n)| place.1 == bucket && n > 0);
+        let keys = places.flat_map(move |(place, _)| {
+            let (first, last) = place.0.tokens(ring_size);
+            self.keys.range(first..=last)
+        });
+        keys.filter(move |(_, place)| place.1 == bucket).map(|(&token, _)| token)
     }
 
     /// Takes all keys if the clock has gone back, because they may be live again.

@@ -145,6 +145,11 @@ impl ExpirySchedule {
         self.due.earliest().is_some_and(|at_ms| at_ms <= unix_ms)
     }
 
+    /// The tokens that should have been examined by this time.
+    pub(crate) fn overdue(&self, unix_ms: u64) -> impl Iterator<Item = Token> {
+        self.due.due_by(unix_ms)
+    }
+
     /// Leaves all tokens due, and checks again at `until` or after [`Self::resume`].
     pub(crate) fn pause(&mut self, until: Mono) {
         (self.planned.0, self.next_check, self.is_paused) = (0, Some(until), true);

@@ -81,6 +81,13 @@ impl Schedule {
         self.chunks.values().flat_map(|chunk| chunk.entries.iter().copied())
     }
 
+    /// The tokens that are due by `now`, in no order.
+    pub(crate) fn due_by(&self, now: u64) -> impl Iterator<Item = Token> {
+        let chunks = self.due.iter().take_while(move |(time, _)| *time <= now);
+        let entries = chunks.flat_map(|(_, lowest)| &self.chunks[lowest].entries);
+        entries.filter(move |(_, time)| *time <= now).map(|&(token, _)| token)
+    }
+
     pub(crate) fn remove(&mut self, token: Token) {
         if let Some((lowest, index)) = self.find(token) {
             self.remove_at(lowest, index);

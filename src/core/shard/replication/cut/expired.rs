@@ -8,13 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::{Op, Request};
-use crate::hash::{PartitionId, Token};
+use crate::hash::{Key, PartitionId, Token};
 use crate::limits::CUT_EXPIRED_KEYS_MAX;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Reader, log_requests};
 use crate::shard::protocol::cut::Collect;
 use crate::shard::replica::Lookup;
-use crate::shard::replication::expiry;
 use crate::shard::view::plan::has_durable_expiry;
 
 /// The pause before the log is asked for the same deletes again, in milliseconds.
@@ -27,37 +26,35 @@ pub(crate) struct Expired {
     pub(crate) undeleted: BTreeSet<PartitionId>,
     /// How many keys of each partition have expired since the command began, and so still count.
     pub(crate) later: BTreeMap<PartitionId, u64>,
+    /// A snapshot hides the values that had expired by this time; 0 if the log deletes them.
+    pub(super) hidden_upto_ms: u64,
 }
 
 impl Expired {
-    /// Finds the keys, and asks the log to delete those that had expired by `unix_ms`.
-    pub(super) fn find(cx: &mut Context<'_>, asked: &Collect, unix_ms: u64) -> Self {
-        let mut found = Self::default();
-        if unix_ms == 0 {
-            return found;
-        }
-        expiry::catch_up(cx);
-        let may_ask = cx.cuts.next_deletes <= cx.now.mono;
-        for (token, partition) in few_tokens(cx, asked) {
+    /// Finds the keys that had expired when the command began, and asks the log to delete them.
+    pub(super) fn find(cx: &mut Context<'_>, asked: &Collect) -> Self {
+        let unix_ms = asked.unix_ms.min(cx.now.unix_ms);
+        let Some(tokens) = few_tokens(cx, asked, unix_ms) else {
+            return Self { hidden_upto_ms: unix_ms, ..Self::default() };
+        };
+        let (mut found, may_ask) = (Self::default(), cx.cuts.next_deletes <= cx.now.mono);
+        for (token, partition) in tokens {
             let mut entries = Vec::new();
             cx.table.page(token, token, 1, &mut entries);
             for entry in entries {
                 let read = cx.loader.read(cx.table, &entry, Reader::Expiry).0;
                 match read.filter(|(key, _)| asked.buckets.contains(&key.bucket)) {
                     Some((key, Lookup::Found(object))) => match object.absent_at_ms() {
-                        Some(at_ms) if at_ms > unix_ms => {
-                            *found.later.entry(partition).or_default() += 1;
-                        }
-                        Some(_) => {
+                        Some(at_ms) if at_ms <= unix_ms => {
                             found.undeleted.insert(partition);
                             if may_ask {
-                                cx.cuts.next_deletes = cx.now.mono.plus_ms(RETRY_MS);
-                                let (origin, get) = (cx.nobody(), Request::new(Op::Get { key }));
-                                // A refusal leaves the value, so a later collect asks again.
-                                _ = log_requests::submit_keyed(cx, origin, get);
+                                delete(cx, key);
                             }
                         }
-                        None => {}
+                        Some(_) if cx.partitions.expiring.expired.contains(token) => {
+                            *found.later.entry(partition).or_default() += 1;
+                        }
+                        Some(_) | None => {}
                     },
                     Some((_, Lookup::Cold)) => _ = found.undeleted.insert(partition),
                     Some((_, Lookup::Absent | Lookup::Unknown)) | None => {}
@@ -68,25 +65,28 @@ impl Expired {
     }
 }
 
-/// The tokens of the expired keys that the log can delete; none if they are too many.
-fn few_tokens(cx: &Context<'_>, asked: &Collect) -> Vec<(Token, PartitionId)> {
-    let (Some(layout), expired) = (cx.view.layout(), &cx.partitions.expiring.expired) else {
-        return Vec::new();
-    };
-    let has_log = |&bucket: &_| has_durable_expiry(layout, bucket);
-    let buckets: Vec<_> = asked.buckets.iter().copied().filter(has_log).collect();
-    let places =
-        cx.partitions.iter().flat_map(|it| buckets.iter().map(|&bucket| (it.id(), bucket)));
-    let places = places.filter(|&(partition, bucket)| expired.count(partition, bucket) > 0);
-    let places: Vec<_> = places.collect();
-    let count: u64 =
-        places.iter().map(|&(partition, bucket)| expired.count(partition, bucket)).sum();
-    if count > CUT_EXPIRED_KEYS_MAX || planted(Bug::ExpiryNotDurable) {
-        return Vec::new();
+/// The log deletes an expired value when it reads it. If it fails, a later collect asks again.
+fn delete(cx: &mut Context<'_>, key: Key) {
+    cx.cuts.next_deletes = cx.now.mono.plus_ms(RETRY_MS);
+    let origin = cx.nobody();
+    _ = log_requests::submit_keyed(cx, origin, Request::new(Op::Get { key }));
+}
+
+/// The tokens of the keys that may have expired; `None` if the log is not to delete them.
+fn few_tokens(
+    cx: &Context<'_>,
+    asked: &Collect,
+    unix_ms: u64,
+) -> Option<BTreeMap<Token, PartitionId>> {
+    let (layout, expiring) = (cx.view.layout()?, &cx.partitions.expiring);
+    let &[bucket] = asked.buckets.as_slice() else { return None };
+    if unix_ms == 0 || !has_durable_expiry(layout, bucket) || planted(Bug::ExpiryNotDurable) {
+        return None;
     }
-    let tokens = |(partition, bucket): (PartitionId, _)| {
-        let tokens = expired.tokens(partition.tokens(layout.partitions), bucket);
-        tokens.map(move |token| (token, partition))
-    };
-    places.into_iter().flat_map(tokens).collect()
+    let tokens =
+        expiring.overdue(unix_ms).chain(expiring.expired.tokens(bucket, layout.partitions));
+    let tokens: Vec<_> = tokens.take(CUT_EXPIRED_KEYS_MAX + 1).collect();
+    let placed = tokens.iter().map(|&token| (token, token.partition(layout.partitions)));
+    let owned = placed.filter(|&(_, partition)| cx.partitions.owned(partition).is_some());
+    (tokens.len() <= CUT_EXPIRED_KEYS_MAX).then(|| owned.collect())
 }

@@ -99,6 +99,8 @@ pub(crate) struct CutOp {
     stage: Stage,
     previous: Option<Arc<Collected>>,
     collects: u32,
+    /// Answers to an earlier collect do not count, so slow replicas get this much more time.
+    extra_wait_ms: u64,
     /// The first request index of the current or next survey.
     first_call: usize,
     /// The gravest reason why the last collect has failed.
@@ -275,6 +277,7 @@ impl CutOp {
             stage: Stage::Barrier,
             previous,
             collects: 0,
+            extra_wait_ms: 0,
             first_call: AUXILIARY_CALL + 1,
             obstacle: None,
             stuck: Vec::new(),
@@ -334,9 +337,9 @@ impl CutOp {
         let survey = Survey::begin_from(cx, self.id, self.first_call, question, self.deadline);
         let Some(mut survey) = survey else { return self.fail(cx, cx.view.no_cluster()) };
         if obstacle == Some(Obstacle::NoMajority) {
-            // Answers to an earlier collect do not count, so slow replicas need more time.
-            survey.wait_longer(cx, cx.now.mono.ms_since(self.began));
+            self.extra_wait_ms = cx.now.mono.ms_since(self.began);
         }
+        survey.wait_longer(cx, self.extra_wait_ms);
         self.stage = Stage::Collecting(survey);
         Some(self)
     }

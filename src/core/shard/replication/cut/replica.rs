@@ -28,8 +28,8 @@ pub(crate) fn prepare(
         holds::postpones(cx, partition, Keys::All);
         anti_entropy.catch_up(cx, partition);
     }
-    let (now, unix_ms) = (cx.now.mono, asked.unix_ms.min(cx.now.unix_ms));
-    let expired = Expired::find(cx, asked, unix_ms);
+    let expired = Expired::find(cx, asked);
+    let (now, unix_ms) = (cx.now.mono, expired.hidden_upto_ms);
     let Some(id) = asked.snapshot else { return Some(expired) };
     let snapshot = KeySnapshot::new(id, asked.buckets.clone(), unix_ms, cx.view.ring_epoch(), now);
     cx.cuts.plan_cleanup(now);

@@ -36,18 +36,6 @@ pub(crate) fn on_timer(cx: &mut Context<'_>) {
     if cx.partitions.expiring.deadline().is_none_or(|deadline| deadline > cx.now.mono) {
         return;
     }
-    examine_due(cx);
-}
-
-/// Does so now if a token is due, because the timer can be late for a new one.
-pub(crate) fn catch_up(cx: &mut Context<'_>) {
-    cx.partitions.expiring.follow_clock(cx.now.unix_ms);
-    if cx.partitions.expiring.is_overdue(cx.now.unix_ms) {
-        examine_due(cx);
-    }
-}
-
-fn examine_due(cx: &mut Context<'_>) {
     cx.partitions.expiring.follow_clock(cx.now.unix_ms);
     // Tokens that were postponed one by one would still be counted after the start.
     let is_starting = cx.is(Condition::Starting) || cx.view.layout().is_none();
