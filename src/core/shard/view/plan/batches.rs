@@ -23,7 +23,7 @@ use super::{Facts, Path, spans};
 use crate::api::{Attempt, BatchKind, Item, Op, Request, RequestId};
 use crate::causality::NodeId;
 use crate::cluster::Layout;
-use crate::hash::{BucketId, Key, PartitionId};
+use crate::hash::{Key, PartitionId};
 use crate::planted::{Bug, planted};
 use crate::shard::view::{Demand, Quorum, ShardView};
 
@@ -104,18 +104,14 @@ pub(crate) fn may_be_split(request: &Request, view: &ShardView) -> bool {
     let (Some(layout), Op::Batch { items, kind }) = (view.layout(), &request.op) else {
         return false;
     };
-    let is_in = |has: fn(&Layout, BucketId) -> bool| {
-        items.first().is_some_and(|item| has(layout, item.key.bucket))
-    };
-    match kind {
-        BatchKind::Isolated => false,
-        BatchKind::Replay(_) => true,
-        // With `allow_mult`, it must be refused whole at the sibling limit.
-        _ if is_in(Layout::allows_mult) => false,
-        _ if is_in(Layout::is_convergent) => true,
-        // Only a retry is plain although the table says otherwise. Its first attempt was atomic.
-        _ => plan_plain(request, items.iter().map(|item| &item.key), view) != Some(Path::Plain),
-    }
+    let Some(bucket) = items.first().map(|item| item.key.bucket) else { return false };
+    // With `allow_mult`, a batch must be refused whole at the sibling limit.
+    let is_whole = *kind == BatchKind::Isolated || layout.allows_mult(bucket);
+    // Only a retry is plain although the table says otherwise. Its first attempt was atomic.
+    let is_retry =
+        || plan_plain(request, items.iter().map(|item| &item.key), view) != Some(Path::Plain);
+    matches!(kind, BatchKind::Replay(_))
+        || !is_whole && (layout.is_convergent(bucket) || is_retry())
 }
 
 /// The nodes that replicate all these keys, and may lead a write at this level.
