@@ -1,7 +1,8 @@
 //! Atomicity oracle, invariant B1: all writes of a batch are stored, or none.
 //!
 //! A write is recognised by its value. The log can store one whose value no record ever shows, and
-//! each such event stands for at most one write.
+//! each such event stands for at most one write. Batches that commit as one group share an event
+//! for each key, which has the value of the last.
 
 use peerage_core::causality::Dot;
 use peerage_core::hash::Key;
@@ -37,11 +38,34 @@ impl History {
         };
         let done = batch.iter().filter(stored).count();
         let missing: Vec<&WriteId> = batch.iter().filter(|id| done > 0 && !stored(id)).collect();
-        let missing = missing.into_iter().find(|&&id| !self.claim_hidden(id))?;
+        let logged_us = batch.iter().filter_map(|&id| self.logged_us(id)).min();
+        let is_missing = |&&id: &&WriteId| {
+            !logged_us.is_some_and(|at_us| self.may_share_event(id, at_us))
+                && !self.claim_hidden(id)
+        };
+        let missing = missing.into_iter().find(is_missing)?;
         let key = self.writes.get(missing).map_or_else(|| Key::plain(""), |w| w.key.clone());
         let cause = batch.iter().find_map(|id| self.loss_of_write(*id));
         let text = format!("{done} of the {} writes of {batch:?} are stored", batch.len());
         (!self.excuse(LOST_WRITE, &key, cause)).then_some((key, text))
+    }
+
+    /// When a log first stored a write.
+    fn logged_us(&self, id: WriteId) -> Option<u64> {
+        let home = self.keys.get(&self.writes.get(&id)?.key)?.home?;
+        let dots = self.dots_of(id).filter(|dot| dot.actor.is_log());
+        let events = dots.filter_map(|dot| self.events.get(&(home, dot)));
+        events.filter(|event| event.stored).map(|event| event.at_us).min()
+    }
+
+    /// Whether a log has stored another write of the key that was under way together with this one,
+    /// whose batch took effect at `logged_us`.
+    fn may_share_event(&self, id: WriteId, logged_us: u64) -> bool {
+        let facts = self.writes.get(&id).and_then(|write| self.keys.get(&write.key));
+        facts.into_iter().flat_map(|facts| &facts.writes).any(|&other| {
+            self.began_us(other) <= logged_us
+                && self.logged_us(other).is_some_and(|at_us| at_us >= self.began_us(id))
+        })
     }
 
     /// Takes the first stored event without a value that can be this write, if there is one.
