@@ -29,6 +29,8 @@ pub(crate) struct Contents {
     /// The digest of the partition's clock; `None` if no key of the buckets is stored.
     pub(crate) clock: Option<u64>,
     pub(crate) keys: u64,
+    /// Whether `keys` leaves out no value that is only hidden, and none that is lost.
+    pub(crate) is_exact: bool,
     /// The [`bucket_bit`] of each bucket of which a key is stored.
     pub(crate) stored: u32,
     /// Whether corruption may have cost the replica some keys.

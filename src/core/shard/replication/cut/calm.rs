@@ -99,8 +99,8 @@ pub(super) fn judge(
 }
 
 impl Judgement {
-    /// Equal replicas differ in the expiries and deletes that they have noticed, and never in
-    /// the values that they have seen. So the one with the fewest keys is right.
+    /// Inexact counts differ in the expiries and deletes that their replicas have noticed, and
+    /// never in the values that they have seen. So the one with the fewest keys is right.
     fn add_sources(&mut self, view: &ShardView, partition: PartitionId, calm: &mut [Replica]) {
         if calm.iter().all(|replica| replica.contents.clock.is_none()) {
             return;
@@ -140,8 +140,13 @@ impl Replica {
     }
 
     fn has_same_keys(&self, other: &Self) -> bool {
-        self.contents.is_empty() && other.contents.is_empty()
-            || self.contents.clock.is_some() && self.contents.clock == other.contents.clock
+        let (ours, theirs) = (self.contents, other.contents);
+        // A purge changes no clock, and a value that a minority has purged can still be read.
+        if ours.is_exact && theirs.is_exact && ours.keys != theirs.keys {
+            return false;
+        }
+        ours.is_empty() && theirs.is_empty()
+            || ours.clock.is_some() && ours.clock == theirs.clock
             || self.is_unchanged() && self.lasting_class() == other.lasting_class()
     }
 }
@@ -189,8 +194,8 @@ mod tests {
     /// A replica with one key at version 1, and its version and class in the previous collect.
     fn replica(index: u8, clock: u64, (version, class): (u32, usize)) -> Replica {
         let node = NodeId([index; 16]);
-        let contents =
-            Contents { version: 1, clock: Some(clock), keys: 1, stored: 1, is_damaged: false };
+        let (clock, is_exact, is_damaged) = (Some(clock), true, false);
+        let contents = Contents { version: 1, clock, keys: 1, is_exact, stored: 1, is_damaged };
         let before = Some(ReplicaState { node, version, class });
         Replica { node, contents, is_in_doubt: false, before, class: index.into() }
     }
@@ -211,6 +216,15 @@ mod tests {
         assert_eq!(calm(vec![first, changed, behind]), Err(Obstacle::Changed));
         let in_doubt = Replica { is_in_doubt: true, ..equal };
         assert_eq!(calm(vec![first, in_doubt, behind]), Err(Obstacle::InDoubt));
+    }
+
+    #[test]
+    fn a_purge_counts_only_on_a_majority() {
+        let (first, second) = (replica(0, 7, (1, 0)), replica(1, 7, (1, 1)));
+        let third = replica(2, 7, (1, 2));
+        let purged = Replica { contents: Contents { keys: 0, ..third.contents }, ..third };
+        assert_eq!(calm(vec![first, purged]), Err(Obstacle::Different));
+        assert_eq!(calm(vec![first, second, purged]), Ok(vec![0, 1]));
     }
 
     #[test]

@@ -26,8 +26,8 @@ pub(crate) struct Expired {
     pub(crate) undeleted: BTreeSet<PartitionId>,
     /// How many keys of each partition have expired since the command began, and so still count.
     pub(crate) later: BTreeMap<PartitionId, u64>,
-    /// A snapshot hides the values that had expired by this time; 0 if the log deletes them.
-    pub(super) hidden_upto_ms: u64,
+    /// A snapshot hides the values that had expired by this time, unless the log deletes them.
+    pub(super) hidden_upto_ms: Option<u64>,
 }
 
 impl Expired {
@@ -35,7 +35,7 @@ impl Expired {
     pub(super) fn find(cx: &mut Context<'_>, asked: &Collect) -> Self {
         let unix_ms = asked.unix_ms.min(cx.now.unix_ms);
         let Some(tokens) = few_tokens(cx, asked, unix_ms) else {
-            return Self { hidden_upto_ms: unix_ms, ..Self::default() };
+            return Self { hidden_upto_ms: Some(unix_ms), ..Self::default() };
         };
         let (mut found, may_ask) = (Self::default(), cx.cuts.next_deletes <= cx.now.mono);
         for (token, partition) in tokens {

@@ -29,7 +29,7 @@ pub(crate) fn prepare(
         anti_entropy.catch_up(cx, partition);
     }
     let expired = Expired::find(cx, asked);
-    let (now, unix_ms) = (cx.now.mono, expired.hidden_upto_ms);
+    let (now, unix_ms) = (cx.now.mono, expired.hidden_upto_ms.unwrap_or(0));
     let Some(id) = asked.snapshot else { return Some(expired) };
     let snapshot = KeySnapshot::new(id, asked.buckets.clone(), unix_ms, cx.view.ring_epoch(), now);
     cx.cuts.plan_cleanup(now);
@@ -55,7 +55,8 @@ pub(crate) fn contents(
     }
     let is_damaged = cx.table.has_lost_records(tokens);
     let clock = (stored != 0 || is_damaged).then(|| owned.clock().digest());
-    Contents { version, clock, keys, stored, is_damaged }
+    let is_exact = expired.hidden_upto_ms.is_none() && !is_damaged;
+    Contents { version, clock, keys, is_exact, stored, is_damaged }
 }
 
 /// Whether a client may have seen a write to the buckets that this replica has yet to apply.
