@@ -15,7 +15,7 @@ use super::workspace::{Effects, Workspace};
 use crate::api::Fault;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Generation, Head, Miss, PageSource, PageWrites, StoredPage};
-use crate::api::transaction::absent_at;
+use crate::api::transaction::{absent_at, has_lost_only_losers};
 use crate::causality::{Dot, Object, RoundId, lasts_until_ms, reconcile};
 use crate::hash::{Fingerprint, Key, PartitionId};
 use crate::planted::{Bug, planted};
@@ -82,8 +82,11 @@ impl Workspace {
 
     /// Whether a key was written since it had this version.
     pub(crate) fn watched(&self, key: &Key, version: &[Dot]) -> Watched {
+        let hides_losers = || self.layout.as_ref().is_some_and(|it| !it.keeps_losers(key));
+        let shown = self.shown_dots(key);
         match absent_at(version) {
-            None if self.shown_dots(key) == version => Watched::Unchanged,
+            None if shown == version => Watched::Unchanged,
+            None if has_lost_only_losers(&shown, version) && hides_losers() => Watched::Unchanged,
             // The read has deleted what had expired, so even an expired value is new.
             Some(position) if self.object(key).entries.is_empty() => {
                 self.deletions.judge(key.token, position)

@@ -252,6 +252,9 @@ fn subject_of(cx: &mut Context<'_>, request: &Request, members: &[Member]) -> Su
 
 impl Pass {
     fn run(&mut self, member: &Member, keyspace: &mut Keyspace<'_>, fetches: &Fetches) -> Verdict {
+        if member.has_doubtful_watch(fetches) {
+            return Verdict::Alone;
+        }
         let has_lost_watch = member.has_lost_watch(keyspace, fetches);
         let mut result = Err(Stop::Cold);
         let used = keyspace.run_one(member.value_bytes_max(), &mut |keyspace| {

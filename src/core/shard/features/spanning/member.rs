@@ -8,7 +8,7 @@ use super::driver::SpanningOp;
 use super::fetches::Fetches;
 use super::subject::{first_key, take_command};
 use crate::api::deadline::Deadline;
-use crate::api::transaction::absent_at;
+use crate::api::transaction::{absent_at, has_lost_only_losers};
 use crate::api::{
     Attempt, Command, Condition, Fault, Op, Page, Reply, Request, RequestId, Transaction, Written,
 };
@@ -84,6 +84,12 @@ impl Member {
     pub(super) fn may_use(&self, key: &Key) -> bool {
         let scope = self.transaction().and_then(|transaction| transaction.scope.as_ref());
         scope.is_none_or(|scope| scope.has_key(key))
+    }
+
+    /// Whether only the leader of a watched key can tell if a reader would notice its change.
+    pub(super) fn has_doubtful_watch(&self, fetches: &Fetches) -> bool {
+        let mut watched = self.watched().iter();
+        watched.any(|(key, watched)| has_lost_only_losers(&fetches.keys[key].version, watched))
     }
 
     /// Whether a watched key has changed, before the group or within it.
