@@ -42,8 +42,8 @@ impl Expired {
             let mut entries = Vec::new();
             cx.table.page(token, token, 1, &mut entries);
             for entry in entries {
-                let read = cx.loader.read(cx.table, &entry, Reader::Expiry).0;
-                match read.filter(|(key, _)| asked.buckets.contains(&key.bucket)) {
+                match cx.loader.read(cx.table, &entry, Reader::Expiry).0 {
+                    Some((key, Lookup::Found(_))) if !asked.buckets.contains(&key.bucket) => {}
                     Some((key, Lookup::Found(object))) => match object.absent_at_ms() {
                         Some(at_ms) if at_ms <= unix_ms => {
                             found.undeleted.insert(partition);
