@@ -4,6 +4,7 @@ use peerage_core::causality::{Actor, Object};
 use peerage_core::time::Hlc;
 
 use super::*;
+use crate::trace::excuses::LOST_WRITE;
 
 const HOME: PartitionId = PartitionId(0);
 
