@@ -112,11 +112,12 @@ fn successor(
     work: Workload,
 ) -> Option<NodeId> {
     let (term, own) = (&proposer.term, proposer.term.member(env.me));
-    let has_room =
-        |member: &Member| member.answered > 0 && member.heard.is_some() && !member.is_full;
+    let has_room = |node, member: &Member| {
+        member.answered > 0 && member.heard.is_some() && !term.is_full(env, node)
+    };
     let is_better = |node, member: &Member| match unfit {
         Unfit::Stopping => true,
-        Unfit::Full => has_room(member),
+        Unfit::Full => has_room(node, member),
         Unfit::Stalled(since) => {
             let is_campaign = proposer.phase().is_none();
             // If the stalled put belongs to another partition, the leader's own replica still
@@ -125,7 +126,7 @@ fn successor(
             // Under load all disks are slow, and a handoff would only add work.
             let is_faster = env.cx.delay_ms(Work::Vote, node) < LOG_DISK_STALL_MS / 2;
             let is_ahead = hangs || is_faster && (is_campaign || member.answered > own.answered);
-            member.heard >= Some(since) && is_ahead || env.is_full() && has_room(member)
+            member.heard >= Some(since) && is_ahead || env.is_full() && has_room(node, member)
         }
     };
     let is_healthy =
@@ -137,6 +138,6 @@ fn successor(
     // A tie goes to the first replica, which coordinators also try first.
     healthy.rev().max_by_key(|&node| {
         let member = term.member(node);
-        (!member.is_full, member.accepted, member.applied)
+        (!term.is_full(env, node), member.accepted, member.applied)
     })
 }

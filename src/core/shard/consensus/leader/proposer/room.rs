@@ -115,7 +115,7 @@ impl Term {
     }
 
     /// A lone leader sends itself no messages, so its own last answer may be old.
-    fn is_full(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
+    pub(crate) fn is_full(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
         if node == env.me {
             env.is_full()
         } else {
