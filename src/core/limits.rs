@@ -31,8 +31,6 @@ pub const PAGE_KEYS_MAX: usize = 1_000;
 pub const PAGE_BYTES_MAX: usize = 256 * 1024;
 /// Most keys that one command or transaction may name. Beyond that, nothing is applied.
 pub const COMMAND_KEYS_MAX: usize = 500_000;
-/// Most keys that a flush deletes at one instant. It deletes more of them page by page.
-pub(crate) const ATOMIC_FLUSH_KEYS_MAX: usize = 8_192;
 /// Most expired keys of a shard that DBSIZE and KEYS delete first. They only hide more of them.
 pub(crate) const CUT_EXPIRED_KEYS_MAX: usize = 128;
 /// Keys that newline-JSON's KEYS returns for a `cursor` without a `limit`.

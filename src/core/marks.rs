@@ -105,6 +105,7 @@ pub const NAMES: &[&str] = &[
     "the retry of a convergent write was applied behind a fence",
     "the retry of a convergent write could not rule out an earlier attempt",
     "a flush met a key that was written after it began",
+    "a read met a flush, and was passed to the log",
     "a key was evicted",
     "an eviction failed",
     "a write waited for evictions",

@@ -299,6 +299,10 @@ bugs! {
     ListingIgnoresSnapshot = "listing-ignores-snapshot",
     /// A flush commits although a key has been created since its cut.
     FlushNotConfirmed = "flush-not-confirmed",
+    /// A script commits although the keys that it has listed have changed.
+    ListingNotConfirmed = "listing-not-confirmed",
+    /// A read shows a key that a committed flush has yet to delete.
+    FlushedKeyShown = "flushed-key-shown",
     /// A flush deletes a string that was set after it began.
     FlushDeletesLaterSet = "flush-deletes-later-set",
     /// A flush spares an old value that was changed after it began. K1.

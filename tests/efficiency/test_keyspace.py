@@ -24,9 +24,10 @@ class Keyspace(Case):
                 redis.pipeline([("SET", f"key{first + number}", "old") for number in range(500)])
 
     def begin_flush(self, node):
+        """At this level a flush deletes its keys page by page."""
         flusher = socket.create_connection(("127.0.0.1", node.port))
-        flusher.sendall(b"FLUSHDB\r\n")
-        with node.connect() as redis:
+        flusher.sendall(b"KV.CONSISTENCY LEVEL quorum\r\nFLUSHDB\r\n")
+        with node.connect(level="quorum") as redis:
             wait_for("the first delete", lambda: redis.call("DBSIZE") < KEYS, pause=0)
         return flusher
 
@@ -61,6 +62,21 @@ class Keyspace(Case):
         redis.pipeline([("SET", key, "new") for key in keys])
         wait_for("the end of the flush", lambda: redis.call("DBSIZE") <= len(keys))
         self.assertEqual(redis.call("EXISTS", *keys), len(keys))
+
+    def test_a_default_flush_hides_all_keys_at_once_and_outlasts_a_crash(self):
+        node = self.filled("atomic")
+        some = [f"key{number}" for number in range(0, KEYS, 100)]
+        with socket.create_connection(("127.0.0.1", node.port)) as flusher, node.connect() as redis:
+            flusher.sendall(b"FLUSHDB\r\n")
+            wait_for("the flush", lambda: redis.call("EXISTS", "key1") == 0, pause=0)
+            self.assertEqual(redis.call("EXISTS", *some), 0)
+            redis.call("SET", "key2", "new")
+            node.kill()
+        node.start()
+        node.wait_ready()
+        with node.connect() as redis:
+            self.assertEqual([redis.call("EXISTS", key) for key in some], [0] * len(some))
+            self.assertEqual((redis.call("INCR", "key3"), redis.call("DBSIZE")), (1, 2))
 
     def test_an_interrupted_flush_is_reported_until_it_is_repeated(self):
         node = self.filled("killed")

@@ -9,8 +9,8 @@ use smallvec::SmallVec;
 use crate::api::Request;
 use crate::api::deadline::Deadline;
 use crate::bounds::Bound;
-use crate::causality::NodeId;
-use crate::hash::{BucketId, Token};
+use crate::causality::{NodeId, PartitionClock};
+use crate::hash::{BucketId, PartitionId, Token};
 use crate::shard::protocol::{CallId, Ticket};
 use crate::time::Mono;
 
@@ -60,8 +60,8 @@ pub(crate) struct Cut {
     pub(crate) snapshot: CallId,
     pub(crate) buckets: Vec<BucketId>,
     pub(crate) keys: u64,
-    /// The bits of the buckets that have keys (`protocol/cut.rs`).
-    pub(crate) stored: u32,
+    /// For a flush: each partition that stores keys, with their buckets and the writes so far.
+    pub(crate) written: Vec<(PartitionId, Vec<BucketId>, PartitionClock)>,
     /// For each partition with keys, the replicas whose snapshots have them, the best first.
     pub(crate) sources: BTreeMap<u32, SmallVec<[NodeId; 3]>>,
     /// Set for a flush, which confirms the cut later and closes it itself.

@@ -117,6 +117,7 @@ pub(crate) use commands::answer_too_long;
 pub(crate) use decisions::HeldDecisions;
 use env::Env;
 pub use inspect::{AcceptedEntry, ShownRound};
+pub(crate) use intents::FlushingOp;
 pub(crate) use invariants::ConsensusCheck;
 use leader::POLL_MS;
 use log::ConsensusLog;

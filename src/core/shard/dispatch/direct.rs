@@ -178,10 +178,9 @@ impl Shard {
         let partition = key.token.partition(shared.view.layout().ok_or(Declined)?.partitions);
         let is_free = matches!(shared.view.replicas(partition), &[only] if shared.view.is_me(only))
             && shared.view.joint_replicas(partition).is_none()
-            && shared
-                .partitions
-                .able_to(Duty::ServeReads, partition)
-                .is_some_and(|owned| !owned.locks.cover(Keys::At(key.token)))
+            && shared.partitions.able_to(Duty::ServeReads, partition).is_some_and(|owned| {
+                !owned.locks.cover(Keys::At(key.token)) && !owned.locks.has_flush(key.bucket)
+            })
             && !queues.parked.blocks(key.token)
             && !queues.behind.blocks(key.token);
         is_free.then_some(partition).ok_or(Declined)

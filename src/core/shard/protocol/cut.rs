@@ -15,6 +15,8 @@ pub(crate) struct Collect {
     pub(crate) snapshot: Option<CallId>,
     /// The cluster time by which expiry is judged; 0 for a flush, which deletes expired keys too.
     pub(crate) unix_ms: u64,
+    /// Whether a replica that stores keys also reports its clock.
+    pub(crate) wants_clocks: bool,
     /// The transaction of a flush that confirms its cut. Its locks do not count.
     pub(crate) flush: Option<Arrival>,
     /// The partitions that are stuck: their replicas differ, or still have a lock.

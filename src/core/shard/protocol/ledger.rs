@@ -3,6 +3,8 @@
 //! Only the log writes the ledger, after the keys of the same entry. Once written it stays, even if
 //! empty. The writes of a large intent are a second record in the same bucket.
 //!
+//! The intent of a flush stays after its commit, until the old keys are deleted.
+//!
 //! All types in this file are stored types.
 
 use bytes::Bytes;
@@ -11,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::consensus::LogEntry;
 use super::steps::{AttemptId, Home};
 use super::{LEDGER_BUCKET, ReplicaItem, encode, spread};
-use crate::causality::{NodeId, Object, RoundId};
+use crate::causality::{Dot, NodeId, Object, PartitionClock, RoundId};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +39,24 @@ pub(crate) struct Intent {
     pub(crate) is_placeholder: bool,
     /// The encoded writes, unless they have a record of their own.
     pub(crate) writes: Option<Bytes>,
+    /// The flushes of a ledger are encoded after the rest, if there are any.
+    #[serde(skip)]
+    pub(crate) flush: Option<Box<FlushIntent>>,
+}
+
+/// What a flush removes from one partition.
+///
+/// Until the commit, the log runs no request for these keys. Afterwards it deletes their old
+/// versions before it runs one. A read that finds a value in the buckets is passed to the log, and
+/// scans and counts wait. A plain write goes ahead, because its dot is new.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FlushIntent {
+    pub(crate) buckets: Vec<BucketId>,
+    /// Without any, every key of the buckets is meant.
+    pub(crate) prefixes: Vec<Bytes>,
+    /// The writes up to the flush.
+    pub(crate) events: PartitionClock,
+    pub(crate) is_committed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +95,19 @@ impl Ledger {
     pub fn of(object: &Object) -> Option<Self> {
         // The entries are ordered by their dots, and so as the log wrote them.
         let Some(entry) = object.entries.last() else { return Some(Self::default()) };
-        postcard::from_bytes(&entry.payload).ok()
+        let (mut ledger, rest) = postcard::take_from_bytes::<Self>(&entry.payload).ok()?;
+        let flushes: Vec<(usize, _)> =
+            if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).ok()? };
+        for (index, flush) in flushes {
+            ledger.intents.get_mut(index)?.flush = Some(flush);
+        }
+        Some(ledger)
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let all = self.intents.iter().enumerate();
+        let flushes: Vec<_> = all.filter_map(|(at, it)| Some((at, it.flush.as_ref()?))).collect();
+        if flushes.is_empty() { encode(self) } else { encode(&(self, flushes)) }
     }
 
     /// The item with which an entry writes the ledger.
@@ -94,15 +126,31 @@ impl Intent {
         self.locks.binary_search_by_key(&token, |lock| lock.token).is_ok()
     }
 
+    pub(crate) fn committed_flush(&self) -> Option<&FlushIntent> {
+        self.flush.as_deref().filter(|flush| flush.is_committed)
+    }
+
     /// The key of the record that holds the writes of a large intent.
     pub(crate) fn writes_key(tokens: (Token, Token), id: AttemptId) -> Key {
         spread(tokens, Key::new(LEDGER_BUCKET, encode(&id)))
     }
 }
 
+impl FlushIntent {
+    pub(crate) fn has_key(&self, key: &Key) -> bool {
+        self.buckets.contains(&key.bucket)
+            && (self.prefixes.is_empty()
+                || self.prefixes.iter().any(|it| key.bytes.starts_with(it)))
+    }
+
+    pub(crate) fn removes(&self, version: Dot) -> bool {
+        self.events.contains(version)
+    }
+}
+
 #[cfg(test)]
 mod samples {
-    use super::{AttemptId, Home, Intent, Key, Ledger, Lock, NodeId, PartitionId, encode};
+    use super::{AttemptId, Home, Intent, Key, Ledger, Lock, NodeId, PartitionId};
     use crate::api::transaction::Arrival;
     use crate::causality::{Actor, Dot, Entry};
     use crate::time::Hlc;
@@ -119,9 +167,10 @@ mod samples {
                 locks: vec![Lock { token: key.token, bucket: key.bucket, round: None }],
                 is_placeholder: false,
                 writes: None,
+                flush: None,
             };
             let ledger = Self { intents: vec![intent], ..Self::default() };
-            Entry::register(Dot { actor: Actor(1), seq: 1 }, time, encode(&ledger))
+            Entry::register(Dot { actor: Actor(1), seq: 1 }, time, ledger.encode())
         }
     }
 }

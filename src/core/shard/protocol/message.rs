@@ -374,6 +374,8 @@ pub enum Message {
         witness: Option<Box<Witness>>,
         /// Whether the winner is a write of this replica that no peer may have accepted.
         is_unconfirmed: bool,
+        /// Whether the replica has the intent of a flush of the key's bucket.
+        is_flushing: bool,
     },
     /// A read, page or count for a quorum. The replica first settles the vote that may stand in for
     /// an acknowledged write (`replica/partition/doubt.rs`).
@@ -420,6 +422,8 @@ pub enum PageOf {
     Token,
     /// The names that the scan's bucket has in the snapshot with this id (`replication/cut/`).
     Snapshot(CallId),
+    /// Like `Bucket`, for the flush that deletes those keys. It waits for no lock.
+    Flush,
 }
 
 /// A replica's answer to a read.
@@ -597,7 +601,7 @@ impl Message {
 
     pub(crate) fn refused_read(call: CallId, why: Nack) -> Self {
         let answer = ReadAnswer::Refused(why);
-        Self::ReadReply { call, answer, witness: None, is_unconfirmed: false }
+        Self::ReadReply { call, answer, witness: None, is_unconfirmed: false, is_flushing: false }
     }
 
     /// Asks a replica for the whole object of a key, outside any session.

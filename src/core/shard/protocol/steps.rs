@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::consensus::Registration;
+use super::ledger::FlushIntent;
 use crate::api::RequestId;
 use crate::api::collection::paged::{PageId, PageWrites};
 pub(crate) use crate::api::internal::{
@@ -59,6 +60,9 @@ pub(crate) enum Action {
     /// Takes these keys from transactions that only read, for a write that is short of time. It
     /// belongs to no attempt.
     PreemptReaders(Vec<Token>),
+    /// Deletes the versions of the keys that a committed flush removes. The last one ends the
+    /// intent. Without the values, a key that has to be stored again is a conflict.
+    DeleteFlushed { reads_values: bool, is_last: bool },
 }
 
 /// What a read returns besides versions.
@@ -87,6 +91,8 @@ pub(crate) struct Part {
     pub(crate) uses: Vec<KeyUse>,
     pub(crate) pages: PageWrites,
     pub(crate) key_events: Vec<KeyEvent>,
+    /// A flush has no keys.
+    pub(crate) flush: Option<Box<FlushIntent>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +147,12 @@ impl Step {
                 | Action::Commit { .. }
                 | Action::Resolve(_)
                 | Action::PreemptReaders(_)
+                | Action::DeleteFlushed { .. }
         )
+    }
+
+    pub(crate) fn reads_values(&self) -> bool {
+        !matches!(self.action, Action::DeleteFlushed { reads_values: false, .. })
     }
 
     /// Whether the step places an intent that neither checks nor changes its keys.

@@ -60,7 +60,8 @@ pub(crate) enum Finding {
     /// The replica's clock, and when it last found all other replicas equal.
     Clock(Box<(PartitionClock, u64)>),
     Cutoff(Box<Cutoff>),
-    Contents(Contents),
+    /// With the clock, if that is wanted.
+    Contents(Contents, Option<Box<PartitionClock>>),
 }
 
 impl SurveyMessage {

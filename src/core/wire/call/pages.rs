@@ -68,6 +68,8 @@ pub(in crate::wire) struct PageReads {
     sent: u32,
     /// Whether the answer can show a head, as it then does for a broken collection.
     may_summarize: bool,
+    /// Whether the replies show several keys at one instant, which a later version would spoil.
+    is_of_one_instant: bool,
     pub(in crate::wire) missing: usize,
 }
 
@@ -178,6 +180,7 @@ impl PageReads {
         if let [Reply::Changes(_)] = self.replies.as_slice() {
             level = Level { consistency: Consistency::One, ..Level::default() };
         }
+        self.is_of_one_instant &= level.consistency == Consistency::Strict;
         let found: Vec<Option<&Read>> = reads(&self.replies).collect();
         for (request, &position) in self.requests.as_mut_slice().iter_mut().zip(&self.positions) {
             let Some(read) = found.get(position).copied().flatten().filter(|it| has_chunks(it))
@@ -218,6 +221,7 @@ impl PageReads {
         let Some(fault) = refusal else {
             return Self {
                 may_summarize: shown.bytes_max < usize::MAX,
+                is_of_one_instant: shown.keys.len() > 1,
                 ..Self::new(replies, commands, positions)
             };
         };
@@ -239,6 +243,7 @@ impl PageReads {
             positions,
             sent: 0,
             may_summarize: false,
+            is_of_one_instant: false,
             missing,
         }
     }
@@ -249,13 +254,20 @@ impl PageReads {
         Some((self.sent - 1, Box::new(request)))
     }
 
-    pub(in crate::wire) fn on_reply(&mut self, slot: u32, reply: Reply) {
+    pub(in crate::wire) fn on_reply(&mut self, slot: u32, mut reply: Reply) {
         self.missing = self.missing.checked_sub(1).expect("each missing reply comes once");
         let Some(&position) = usize::try_from(slot).ok().and_then(|it| self.positions.get(it))
         else {
             self.evaluation = Some(Evaluation::Done(reply));
             return;
         };
+        if self.is_of_one_instant
+            && let Reply::Read(new) = &reply
+            && reads(&self.replies).nth(position).flatten().is_some_and(|old| has_changed(old, new))
+        {
+            let detail = String::from("a large collection changed while it was read; retry");
+            reply = Reply::Fault(Fault::Unavailable { needed: 1, answered: 0, detail });
+        }
         // The next poll of the change feed finds a replica that can answer.
         let may_pass = matches!(
             reply,
@@ -283,6 +295,11 @@ impl PageReads {
             page.items.retain(|(_, read)| read.as_ref().is_none_or(|it| !it.siblings.is_empty()));
         }
     }
+}
+
+fn has_changed(old: &Read, new: &Read) -> bool {
+    let winner = |read: &Read| read.siblings.first().map(|entry| entry.dot);
+    winner(old) != winner(new) && !has_chunks(old)
 }
 
 fn has_chunks(read: &Read) -> bool {

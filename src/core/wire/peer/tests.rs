@@ -365,6 +365,7 @@ impl Draw {
             1 => Message::ReplicateAck { call, refusal: self.maybe(Self::nack) },
             2 => Message::ReadReply {
                 is_unconfirmed: self.below(2) == 0,
+                is_flushing: self.flag(),
                 call,
                 answer: self.answer(),
                 witness: self.maybe(Self::witness).map(Box::new),

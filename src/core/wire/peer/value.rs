@@ -117,9 +117,9 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
             let has_more = session.is_some() || write.is_some();
             put_last(out, has_more.then_some(&(session.as_deref(), write)));
         }
-        Message::ReadReply { call, answer, witness, is_unconfirmed } => {
+        Message::ReadReply { call, answer, witness, is_unconfirmed, is_flushing } => {
             start(kind::READ_REPLY, *call, 0, out);
-            out.put_u8((*is_unconfirmed).into());
+            out.put_u8(u8::from(*is_unconfirmed) | u8::from(*is_flushing) << 1);
             put_answer(out, answer);
             put_last(out, witness.as_deref());
         }
@@ -175,9 +175,10 @@ pub(super) fn take(header: Header, reader: &mut Reader) -> Option<Message> {
             Message::Read { call, partition, key, full_up_to, left_ms, session, write }
         }
         kind::READ_REPLY => {
-            let (is_unconfirmed, answer) = (reader.flag()?, take_answer(reader)?);
+            let (flags, answer) = (reader.u8().filter(|&flags| flags < 4)?, take_answer(reader)?);
+            let (is_unconfirmed, is_flushing) = (flags & 1 != 0, flags & 2 != 0);
             let witness = if reader.left() == 0 { None } else { Some(take_last(reader)?) };
-            Message::ReadReply { call, answer, witness, is_unconfirmed }
+            Message::ReadReply { call, answer, witness, is_unconfirmed, is_flushing }
         }
         _ => return None,
     };

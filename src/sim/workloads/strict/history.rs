@@ -13,10 +13,12 @@ use crate::workloads::model::{Call, Redis, Role, UNSEEN};
 
 pub(super) const SERIALIZABLE: &str = "SS1 commands are strictly serializable";
 const SERVED: &str = "SS2 enough commands succeed";
-/// A run must have so many successful requests for each second of its workload.
+/// A run must have so many successful requests for each second in which its cluster could serve.
 const SUCCESSES_PER_S_MIN: u64 = 2;
 /// A kind of command that was sent so often must have succeeded.
 const FAILURES_MAX: u64 = 40;
+/// The time that a cluster has to notice that its majorities are back.
+const RECOVERY_US: u64 = 1_000_000;
 /// A search that fails is slow, so a run reports only so many databases.
 const VIOLATIONS_MAX: usize = 2;
 
@@ -28,12 +30,33 @@ pub(super) struct History {
     failures: u64,
     /// The same for each kind.
     by_kind: BTreeMap<CommandKind, (u64, u64)>,
+    /// For how long, and since when, every partition has had a healthy majority.
+    serving_us: u64,
+    serving_since_us: Option<u64>,
+    sampled_us: u64,
 }
 
 impl History {
+    pub(super) fn sample(&mut self, now_us: u64, could_serve: bool) {
+        let since_us = self.serving_since_us.unwrap_or(now_us);
+        self.serving_since_us = could_serve.then_some(since_us);
+        self.serving_us += if self.is_serving(now_us) { now_us - self.sampled_us } else { 0 };
+        self.sampled_us = now_us;
+    }
+
+    fn is_serving(&self, at_us: u64) -> bool {
+        self.serving_since_us.is_some_and(|since_us| since_us + RECOVERY_US <= at_us)
+    }
+
     /// Counts a request of the workload, which belongs to all of these kinds.
-    pub(super) fn count(&mut self, kinds: impl Iterator<Item = CommandKind>, has_succeeded: bool) {
-        let (success, failure) = (u64::from(has_succeeded), u64::from(!has_succeeded));
+    pub(super) fn count(
+        &mut self,
+        kinds: impl Iterator<Item = CommandKind>,
+        began_us: u64,
+        has_succeeded: bool,
+    ) {
+        let has_failed = !has_succeeded && self.is_serving(began_us);
+        let (success, failure) = (u64::from(has_succeeded), u64::from(has_failed));
         self.successes += success;
         self.failures += failure;
         for kind in kinds {
@@ -44,6 +67,9 @@ impl History {
     }
 
     pub(super) fn judge(self, truth: &mut GroundTruth, options: &Options) {
+        for text in self.shortfalls().into_iter().filter(|_| options.network.allows_progress()) {
+            truth.violate(SERVED, text);
+        }
         let disorders = self.calls.into_iter().filter_map(|(database, calls)| {
             let text = order::check(&Redis::STRICT, &simplified(calls)).err()?;
             Some((database, text))
@@ -52,21 +78,16 @@ impl History {
             let text = format!("in {}, {text}", database.bucket());
             truth.history.violate(SERIALIZABLE, &Key::plain(database.key("a")), text);
         }
-        if !options.network.allows_progress() {
-            return;
-        }
+    }
+
+    fn shortfalls(&self) -> Vec<String> {
         let Self { successes, failures, .. } = self;
-        if successes < (SUCCESSES_PER_S_MIN * options.duration_us).div_ceil(1_000_000) {
-            truth.violate(SERVED, format!("{successes} succeeded, and {failures} failed"));
-        }
-        for (kind, (successes, failures)) in self.by_kind {
-            if successes == 0 && failures >= FAILURES_MAX {
-                truth.violate(
-                    SERVED,
-                    format!("all {failures} of the kind `{}` failed", kind.name()),
-                );
-            }
-        }
+        let is_short = *successes < SUCCESSES_PER_S_MIN * self.serving_us / 1_000_000;
+        let all = is_short.then(|| format!("{successes} succeeded, and {failures} failed"));
+        let kinds = self.by_kind.iter().filter(|(_, counts)| matches!(counts, (0, FAILURES_MAX..)));
+        let kinds =
+            kinds.map(|(kind, (_, all))| format!("all {all} of the kind `{}` failed", kind.name()));
+        all.into_iter().chain(kinds).collect()
     }
 }
 
@@ -112,6 +133,18 @@ fn simplified(mut calls: Vec<Call>) -> Vec<Call> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn requests_must_succeed_while_the_cluster_could_serve() {
+        for (could_serve, shortfalls) in [(true, 2), (false, 0)] {
+            let mut history = History::default();
+            for now_us in (0..100).map(|tick| tick * 100_000) {
+                history.sample(now_us, could_serve);
+                history.count([CommandKind::Get].into_iter(), now_us, false);
+            }
+            assert_eq!(history.shortfalls().len(), shortfalls);
+        }
+    }
 
     #[test]
     fn an_unknown_write_keeps_only_the_values_that_a_reply_has_shown() {

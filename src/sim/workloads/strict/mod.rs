@@ -2,7 +2,8 @@
 //!
 //! - SS1: all their commands are strictly serializable, and those of a pipeline take effect in the
 //!   order sent. A retry returns the first result. Nothing excuses a violation.
-//! - SS2: enough of them succeed for that to mean something, unless the network loses too much.
+//! - SS2: enough of them succeed while every partition has a healthy majority, unless the network
+//!   loses too much.
 //!
 //! A write of unknown outcome may take effect once, at any later time, or never. A key with a TTL
 //! may expire at any moment, because clocks are wrong, but then stays away.
@@ -18,6 +19,7 @@ mod workload;
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use peerage_core::hash::PartitionId;
 use rand::RngExt as _;
 
 use super::buckets::create_bucket_with;
@@ -196,7 +198,7 @@ impl StrictClients {
             let ways =
                 [(position > 0).then_some(CommandKind::Pipeline), id.map(|_| CommandKind::Retry)];
             let kinds = ways.into_iter().flatten().chain([request.kind]);
-            self.history.count(kinds, outcome.is_result());
+            self.history.count(kinds, sent.began_us, outcome.is_result());
         }
     }
 }
@@ -293,6 +295,7 @@ impl ClientFamily for StrictClients {
 
     /// Starts a burst of the clients that are idle.
     fn tick(&mut self, io: &mut Io<'_>) {
+        self.history.sample(io.env.now_us, could_serve(io));
         self.advance_all(io);
         if pace::is_resting(io.env) {
             return;
@@ -337,6 +340,15 @@ impl ClientFamily for StrictClients {
     fn acknowledged(&self) -> usize {
         self.acknowledged
     }
+}
+
+/// Whether some node reaches a healthy majority of every partition.
+fn could_serve(io: &Io<'_>) -> bool {
+    let (Some(layout), topology) = (&io.truth.ring.newest, &io.truth.health.topology) else {
+        return false;
+    };
+    let serves = |via, id| topology.majority(io.hosts, layout, PartitionId(id), via).is_some();
+    (0..io.hosts.len()).any(|via| (0..layout.partitions).all(|id| serves(via, id)))
 }
 
 /// The longest time for a message and a disk operation, without faults.
@@ -395,12 +407,5 @@ mod tests {
         );
         assert_eq!(outcome.violations, []);
         assert!(outcome.acknowledged > 100, "{}", outcome.acknowledged);
-    }
-
-    #[test]
-    fn a_run_in_which_nothing_succeeds_does_not_pass() {
-        let outcome = run_with("step = [{at = '0s', do = 'partition 1 | 2 | 3'}]");
-        let broken: Vec<&str> = outcome.violations.iter().map(|it| it.invariant).collect();
-        assert_eq!(broken, ["SS2 enough commands succeed"]);
     }
 }

@@ -75,6 +75,11 @@ impl Keyspace<'_> {
     pub(crate) fn is_written(&self, key: &Key) -> bool {
         self.keys.get(key).is_some_and(|state| state.change != Change::None)
     }
+
+    /// Whether a key exists. This does not count as a read.
+    pub(crate) fn has_value(&self, key: &Key) -> bool {
+        self.keys.get(key).is_some_and(|state| state.stored.is_some())
+    }
 }
 
 impl Earlier {

@@ -52,6 +52,8 @@ pub(crate) struct Deletions {
 
 /// Reads a key for WATCH.
 pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
+    // A value that has expired before the WATCH must be deleted before its position too.
+    workspace.settle(key, true);
     let (mut read, position) = (super::read(workspace, key), workspace.last());
     if read.siblings.is_empty() {
         let is_busy =

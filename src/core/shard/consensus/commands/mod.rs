@@ -25,6 +25,7 @@ use crate::redis::eval::{Environment, typed};
 use crate::shard::protocol::consensus::payload_bytes;
 pub(super) use deletions::{Deletions, Watched};
 pub(super) use directory::{OWNERS_MAX, has_checked, run_sweep};
+pub(super) use flush::delete_flushed;
 pub(super) use pages::{drop_stale_names, read_contents};
 pub(super) use parts::{charge_part, part_of, read_part, write_part};
 pub(super) use round_ids::RoundIds;

@@ -212,7 +212,7 @@ impl Workspace {
 
     fn merge_staged(&mut self, write: StagedWrite, corrupt: &BTreeSet<Key>) -> Dot {
         let StagedWrite { key, mut object, basis_lasts_until_ms, .. } = write;
-        let (current, had_value) = (self.object(&key).clone(), self.value(&key).is_some());
+        let current = self.object(&key).clone();
         // A replica that had not heard of the intent has taken a delete at `one` or `local`, or the
         // delete came between a locked read and the intent.
         if current.entries.is_empty()
@@ -229,7 +229,7 @@ impl Workspace {
                 entry.hlc = self.hlc;
             }
         }
-        if had_value && object.entries.is_empty() {
+        if !current.entries.is_empty() && object.entries.is_empty() {
             self.deletions.record(dot, key.token);
         }
         self.adds |= !object.entries.is_empty();

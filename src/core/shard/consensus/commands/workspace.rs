@@ -454,7 +454,11 @@ impl Workspace {
         let unix_ms = self.unix_ms;
         let has_expired = self.object(key).entries.iter().any(|entry| entry.is_expired(unix_ms));
         if (has_expired || !is_on_majority) && !self.written.contains_key(key) {
-            self.next_dot(key).1.hide_expired(unix_ms);
+            let (dot, object) = self.next_dot(key);
+            object.hide_expired(unix_ms);
+            if has_expired && object.entries.is_empty() {
+                self.deletions.record(dot, key.token);
+            }
         }
     }
 
@@ -477,7 +481,7 @@ impl Workspace {
                 entry.set_round(round);
             }
         }
-        if entry.is_none() && !key.bucket.is_internal() && self.value(key).is_some() {
+        if entry.is_none() && !key.bucket.is_internal() && !self.object(key).entries.is_empty() {
             self.deletions.record(Dot { seq: self.last.seq + 1, ..self.last }, key.token);
         }
         let (dot, object) = self.next_dot(key);

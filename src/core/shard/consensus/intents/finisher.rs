@@ -36,6 +36,8 @@ const DECISION_MS: u64 = 3_000;
 /// The decision of a large transaction stays this many milliseconds for each partition, because its
 /// coordinator resolves a few partitions at a time.
 const PARTICIPANT_MS: u64 = 40;
+/// How long the coordinator of a flush that still runs has to delete the old keys, in milliseconds.
+const FLUSH_MS: u64 = 30_000;
 /// The time between two tries, in milliseconds within one site.
 const RETRY_MS: u64 = 1_000;
 
@@ -56,6 +58,8 @@ struct Watch {
     schedules: BTreeMap<AttemptId, FinishSchedule>,
     /// The attempt whose locks are the oldest here, and since when they are.
     oldest_lock: Option<(AttemptId, Mono)>,
+    /// Whether that attempt is a committed flush, which takes as long as its keys need.
+    is_flushing: bool,
     next_barrier: Mono,
 }
 
@@ -95,6 +99,9 @@ impl Finisher {
             match cx.loader.get(cx.table, &key, Reader::Consensus).0 {
                 Lookup::Found(object) => {
                     let ledger = Ledger::of(&object).unwrap_or_default();
+                    let oldest = watch.oldest_lock.map(|(id, _)| id);
+                    let oldest = ledger.intents.iter().find(|intent| Some(intent.id) == oldest);
+                    watch.is_flushing = oldest.and_then(Intent::committed_flush).is_some();
                     watch.start_overdue(cx, partition, &ledger, &mut self.owners, &mut self.tries);
                     !ledger.is_settled() || watch.oldest_lock.is_some()
                 }
@@ -113,6 +120,7 @@ impl Finisher {
         let is_overdue = |(_, since)| cx.now.mono.ms_since(since) >= LOCK_OVERDUE_MS;
         self.watched.iter().any(|(&partition, watch)| {
             watch.oldest_lock.is_some_and(is_overdue)
+                && !watch.is_flushing
                 && cx.partitions.able_to(Duty::ServeReads, partition).is_some()
         })
     }
@@ -185,6 +193,8 @@ fn patience_ms(view: &ShardView, intent: &Intent, distance_ms: u64) -> u64 {
     let mut patience_ms = u64::from(intent.patience_ms);
     if intent.is_placeholder {
         patience_ms *= PLACEHOLDER_ROUNDS;
+    } else if intent.committed_flush().is_some() {
+        patience_ms += FLUSH_MS;
     }
     if view.reaches(intent.coordinator) {
         return patience_ms;

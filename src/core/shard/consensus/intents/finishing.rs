@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::FlushingOp;
 use crate::causality::Actor;
-use crate::hash::PartitionId;
+use crate::hash::{BucketId, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::log_requests::submit_step;
@@ -36,6 +37,8 @@ enum Leftover {
     Intent,
     /// A placeholder checks and writes nothing, so its home need not be asked.
     Placeholder,
+    /// The intent of a flush that has committed, and whose old keys are yet to be deleted.
+    Flush,
     Decision,
 }
 
@@ -57,7 +60,8 @@ struct Finishing {
     resolution: Option<Resolution>,
     /// The partitions that have yet to answer, and those of them that were not sent their step.
     unresolved: BTreeSet<PartitionId>,
-    backlog: VecDeque<PartitionId>,
+    /// Each with the buckets of a committed flush.
+    backlog: VecDeque<(PartitionId, Vec<BucketId>)>,
     has_failed: bool,
 }
 
@@ -86,7 +90,9 @@ impl Tries {
                 Box::new(Finishing::begin(cx, id, partition, intent))
             }
         };
-        let is_new = intent.is_some() && finishing.enqueue(partition);
+        let flush = intent.and_then(Intent::committed_flush);
+        let buckets = flush.map(|flush| flush.buckets.clone()).unwrap_or_default();
+        let is_new = intent.is_some() && finishing.enqueue(partition, buckets);
         self.running.insert(key, finishing.operation);
         cx.start(finishing.operation, finishing, Finishing::advance);
         if is_new { Added::Now } else { Added::Before }
@@ -97,6 +103,7 @@ impl Leftover {
     fn of(intent: Option<&Intent>) -> Self {
         match intent {
             Some(intent) if intent.is_placeholder => Self::Placeholder,
+            Some(intent) if intent.committed_flush().is_some() => Self::Flush,
             Some(_) => Self::Intent,
             None => Self::Decision,
         }
@@ -107,6 +114,10 @@ pub(super) fn distance_ms(cx: &Context<'_>) -> u64 {
     REQUEST_ROUND_TRIPS * cx.latency.round_trips.longest_ms()
 }
 
+pub(super) fn step_timeout_ms(cx: &Context<'_>) -> u32 {
+    u32::try_from(STEP_MS + distance_ms(cx)).expect("round trips are bounded")
+}
+
 impl Finishing {
     fn begin(
         cx: &mut Context<'_>,
@@ -115,35 +126,37 @@ impl Finishing {
         intent: Option<&Intent>,
     ) -> Self {
         let leftover = Leftover::of(intent);
-        let mut is_aborted = leftover == Leftover::Placeholder;
-        if planted(Bug::IntentTimesOut) {
-            is_aborted = intent.is_some();
-        }
+        let resolution = match leftover {
+            Leftover::Flush => Some(Resolution::Commit),
+            Leftover::Placeholder => Some(Resolution::Abort),
+            Leftover::Intent if planted(Bug::IntentTimesOut) => Some(Resolution::Abort),
+            Leftover::Intent | Leftover::Decision => None,
+        };
         let this = Self {
             operation: cx.operations.open(),
             id,
             home: intent.map_or(partition, |intent| intent.home.partition),
             leftover,
-            resolution: is_aborted.then_some(Resolution::Abort),
+            resolution,
             unresolved: BTreeSet::new(),
             backlog: VecDeque::new(),
             has_failed: false,
         };
-        if !is_aborted {
+        if resolution.is_none() {
             let log = intent.map_or(Actor::default(), |intent| intent.home.log);
             this.send(cx, this.home, Action::Decide { log });
         }
         this
     }
 
-    fn enqueue(&mut self, partition: PartitionId) -> bool {
+    fn enqueue(&mut self, partition: PartitionId, buckets: Vec<BucketId>) -> bool {
         let is_new = self.unresolved.insert(partition);
-        self.backlog.extend(is_new.then_some(partition));
+        self.backlog.extend(is_new.then_some((partition, buckets)));
         is_new
     }
 
     fn send(&self, cx: &mut Context<'_>, partition: PartitionId, action: Action) {
-        let left_ms = u32::try_from(STEP_MS + distance_ms(cx)).expect("round trips are bounded");
+        let left_ms = step_timeout_ms(cx);
         let origin = cx.origin_of(self.operation, partition.0.into());
         submit_step(cx, origin, partition, left_ms, Step::new(self.id, action), Copies::Any(1));
     }
@@ -152,13 +165,16 @@ impl Finishing {
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let Some(resolution) = self.resolution else { return Some(self) };
         while self.unresolved.len() < self.backlog.len() + STEPS_MAX
-            && let Some(partition) = self.backlog.pop_front()
+            && let Some((partition, buckets)) = self.backlog.pop_front()
         {
             // Another replica may have resolved the intent meanwhile.
             let owned = cx.partitions.owned(partition);
             let is_locked =
                 owned.is_some_and(|owned| owned.locks.is_unread || owned.locks.stores(self.id));
-            if is_locked || self.leftover == Leftover::Decision {
+            if is_locked && self.leftover == Leftover::Flush {
+                let origin = cx.origin_of(self.operation, partition.0.into());
+                FlushingOp::begin(cx, origin, self.id, (partition, buckets));
+            } else if is_locked || self.leftover == Leftover::Decision {
                 self.send(cx, partition, Action::Resolve(resolution));
             } else {
                 self.unresolved.remove(&partition);
@@ -179,7 +195,7 @@ impl Finishing {
         let is_commit = resolution == Resolution::Commit;
         if self.leftover == Leftover::Decision {
             for partition in others {
-                self.enqueue(partition);
+                self.enqueue(partition, Vec::new());
             }
             return is_commit.then_some(resolution);
         }

@@ -12,6 +12,8 @@
 //! (`finisher.rs`). Only a read ever waits, and only for intents and older reservations, so there
 //! is no deadlock.
 //!
+//! A flush is a transaction without keys, whose intents stay after the commit (`flushing.rs`).
+//!
 //! # Aborts leave no record
 //!
 //! A prepare or a commit needs the permit of its attempt, which exists only in the memory of the
@@ -34,6 +36,7 @@
 
 mod finisher;
 mod finishing;
+mod flushing;
 mod invariants;
 mod owners;
 mod permits;
@@ -49,14 +52,14 @@ use bytes::Bytes;
 use super::commands::{Staged, Workspace};
 use super::env::Env;
 use crate::api::transaction::Arrival;
-use crate::hash::Token;
+use crate::hash::{Key, Token};
 use crate::marks::sometimes;
 use crate::shard::calls::Fetch;
-use crate::shard::protocol::encode;
-use crate::shard::protocol::ledger::{Intent, Ledger};
+use crate::shard::protocol::ledger::{FlushIntent, Intent, Ledger};
 use crate::shard::protocol::steps::AttemptId;
 use crate::shard::replica::is_in_index;
 pub(super) use finisher::Finisher;
+pub(crate) use flushing::FlushingOp;
 use permits::Permits;
 pub(super) use reservations::{Claim, Holder, Reservations};
 pub(super) use steps::{StepRun, needs_no_majority};
@@ -129,6 +132,28 @@ impl Intents {
     /// The attempt that has locked a key.
     pub(super) fn lock_holder(&self, token: Token) -> Option<AttemptId> {
         self.ledger.intents.iter().find(|intent| intent.has_lock(token)).map(|intent| intent.id)
+    }
+
+    fn flushes(&self) -> impl Iterator<Item = (AttemptId, &FlushIntent)> {
+        self.ledger.intents.iter().filter_map(|intent| Some((intent.id, intent.flush.as_deref()?)))
+    }
+
+    pub(super) fn has_flush(&self, key: &Key) -> bool {
+        self.flushes().any(|(_, flush)| flush.has_key(key))
+    }
+
+    /// A flush of one of these keys that is not known to have committed.
+    pub(super) fn undecided_flush<'k>(
+        &self,
+        mut keys: impl Iterator<Item = &'k Key>,
+    ) -> Option<AttemptId> {
+        let undecided = || self.flushes().filter(|(_, flush)| !flush.is_committed);
+        undecided().next()?;
+        keys.find_map(|key| undecided().find(|(_, flush)| flush.has_key(key))).map(|(id, _)| id)
+    }
+
+    pub(super) fn committed_flushes(&self) -> impl Iterator<Item = &FlushIntent> {
+        self.ledger.intents.iter().filter_map(Intent::committed_flush)
     }
 
     /// Whether a key is locked, or reserved by a transaction.
@@ -211,7 +236,7 @@ impl Intents {
         self.has_forgotten = false;
         let large =
             records.into_iter().map(|(id, writes)| (Intent::writes_key(env.tokens(), id), writes));
-        let ledger = (Ledger::key(env.tokens()), Some(encode(&self.ledger)));
+        let ledger = (Ledger::key(env.tokens()), Some(self.ledger.encode()));
         workspace.write_pages(large.chain([ledger]), &env.unread_page());
     }
 
@@ -247,6 +272,14 @@ impl Intents {
     /// The position of the intent of this attempt or of an earlier one.
     fn position(&self, id: AttemptId) -> Option<usize> {
         self.ledger.intents.iter().position(|intent| intent.id.age == id.age && intent.id <= id)
+    }
+
+    /// Ends an intent whose writes are applied. That of a flush stays.
+    fn commit(&mut self, id: AttemptId) {
+        let intent = self.ledger.intents.iter_mut().find(|intent| intent.id == id);
+        let Some(flush) = intent.and_then(|it| it.flush.as_mut()) else { return self.remove(id) };
+        (flush.is_committed, self.reservations.has_news) = (true, true);
+        self.change();
     }
 
     fn remove(&mut self, id: AttemptId) {

@@ -9,7 +9,7 @@ use super::{Holder, Intents};
 use crate::api::collection::paged::{Head, Miss, pages_for_reader};
 use crate::api::{Fault, InternalReply, Reply};
 use crate::causality::{Actor, Entry, NodeId, Object};
-use crate::hash::{Key, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{INTENTS_MAX, LOG_SLOT_BYTES};
 use crate::marks::sometimes;
 use crate::ordering::{OrderBy, SmallMap};
@@ -39,6 +39,8 @@ pub(crate) struct StepRun<'r, 'e, 'c, 'l> {
     pub(crate) pages: &'r mut ColdPages,
     /// The keys whose state the round must make permanent.
     pub(crate) seen: &'r mut SmallMap<Key, ()>,
+    /// The keys whose merged value is not yet on a majority.
+    pub(crate) unsettled: &'r BTreeSet<Key>,
     pub(crate) corrupt: &'r BTreeSet<Key>,
     pub(crate) coordinator: NodeId,
     /// Whether an earlier copy of the step may have taken effect.
@@ -78,6 +80,7 @@ impl StepRun<'_, '_, '_, '_> {
                 }
                 Ok(StepReply::Done(Vec::new()))
             }
+            &Action::DeleteFlushed { is_last, .. } => Ok(self.end_deletes(step, is_last)),
             Action::Forget => {
                 self.intents.forget(step.id);
                 Ok(StepReply::Done(Vec::new()))
@@ -166,7 +169,9 @@ impl StepRun<'_, '_, '_, '_> {
     }
 
     fn validate(&mut self, step: &Step, versions: &[Version]) -> Outcome {
-        if step.keys.iter().any(|key| self.intents.is_locked(key.token, Some(step.id.age))) {
+        if step.keys.iter().any(|key| self.intents.is_locked(key.token, Some(step.id.age)))
+            || self.intents.undecided_flush(step.keys.iter()).is_some()
+        {
             return Ok(StepReply::Conflict);
         }
         if let Some(reply) = self.look_at_keys(step)? {
@@ -224,8 +229,10 @@ impl StepRun<'_, '_, '_, '_> {
             coordinator: self.coordinator,
             patience_ms: step.patience_ms,
             locks,
-            is_placeholder: part.uses.iter().all(|used| *used == KeyUse::default()),
+            is_placeholder: part.flush.is_none()
+                && part.uses.iter().all(|used| *used == KeyUse::default()),
             writes: None,
+            flush: part.flush.clone(),
         };
         self.intents.insert(intent, &staged);
         Ok(StepReply::Done(Vec::new()))
@@ -263,7 +270,7 @@ impl StepRun<'_, '_, '_, '_> {
             self.results.remember_step(request, result.clone());
         }
         // The permit stays, because the entry may be withdrawn and the step run again.
-        self.intents.remove(step.id);
+        self.intents.commit(step.id);
         self.intents.reservations.release(step.id);
         self.intents.ledger.decisions.push(Decision { id: step.id, others: others.to_vec() });
         self.intents.change();
@@ -273,6 +280,10 @@ impl StepRun<'_, '_, '_, '_> {
     fn resolve(&mut self, step: &Step, resolution: Resolution) -> Outcome {
         let is_commit = resolution == Resolution::Commit;
         let mut reply = if is_commit { self.done_before() } else { StepReply::Done(Vec::new()) };
+        // The home may have forgotten its decision since.
+        if self.intents.intent(step.id).and_then(Intent::committed_flush).is_some() {
+            return Ok(reply);
+        }
         if is_commit && let Some(staged) = self.prepared_writes(step)? {
             let request = staged.request;
             reply = self.apply(staged)?;
@@ -289,12 +300,39 @@ impl StepRun<'_, '_, '_, '_> {
         if self.env.quorums.has_lost_majority() && self.env.owned().locks.stores(step.id) {
             self.intents.change();
         }
-        self.intents.remove(step.id);
+        if is_commit {
+            self.intents.commit(step.id);
+        } else {
+            self.intents.remove(step.id);
+        }
         self.intents.permits.revoke(step.id);
         if resolution != Resolution::Retry {
             self.intents.reservations.release(step.id);
         }
         Ok(reply)
+    }
+
+    /// Checks that no old version of the keys can be read again. The round has deleted those that
+    /// it could, as it does for any request.
+    fn end_deletes(&mut self, step: &Step, is_last: bool) -> StepReply {
+        let Some(flush) = self.intents.intent(step.id).and_then(Intent::committed_flush) else {
+            return StepReply::Done(Vec::new());
+        };
+        let mut deletes = Vec::new();
+        for key in step.keys.iter().filter(|key| flush.has_key(key)) {
+            let (object, is_written) = (self.workspace.object(key), self.workspace.is_written(key));
+            if is_written && object.entries.is_empty() {
+                deletes.push((self.env.partition, self.workspace.last()));
+            } else if step.reads_values() {
+                self.seen.insert(key.clone(), ());
+            } else if self.unsettled.contains(key) || object.dots().any(|dot| flush.removes(dot)) {
+                return StepReply::Conflict;
+            }
+        }
+        if is_last {
+            self.intents.remove(step.id);
+        }
+        StepReply::Done(deletes)
     }
 
     fn decide(&mut self, step: &Step, log: Actor) -> StepReply {
@@ -370,7 +408,11 @@ impl StepRun<'_, '_, '_, '_> {
     ) -> Result<Option<StepReply>, Fault> {
         let must_yield =
             |key: &Key| self.intents.must_yield(key.token, step.id.age, Holder::Command);
-        if !self.intents.permits.is_valid(step.id, permit) || step.keys.iter().any(must_yield) {
+        if !self.intents.permits.is_valid(step.id, permit)
+            || step.keys.iter().any(must_yield)
+            || self.intents.undecided_flush(step.keys.iter()).is_some()
+            || part.flush.as_ref().is_some_and(|flush| self.intents.uses_any(&flush.buckets))
+        {
             return Ok(Some(StepReply::Conflict));
         }
         if self.intents.ledger.intents.len() + self.intents.ledger.decisions.len() >= INTENTS_MAX {
@@ -441,6 +483,13 @@ fn may_trust_locks(step: &Step) -> bool {
 }
 
 impl Intents {
+    /// Whether an intent has locked a key of these buckets, or flushes one of them.
+    fn uses_any(&self, buckets: &[BucketId]) -> bool {
+        let locks = self.ledger.intents.iter().flat_map(|intent| &intent.locks);
+        let flushed = self.flushes().flat_map(|(_, flush)| &flush.buckets);
+        locks.map(|lock| &lock.bucket).chain(flushed).any(|bucket| buckets.contains(bucket))
+    }
+
     /// Whether a step has just been prepared on keys that a plain write may reach before the lock.
     pub(crate) fn needs_recheck(&self, env: &Env<'_, '_>, step: &Step) -> bool {
         if planted(Bug::PrepareNotRechecked) {
@@ -478,6 +527,7 @@ pub(crate) fn needs_no_majority(
         Action::Forget => true,
         Action::Validate(_)
         | Action::PreemptReaders(_)
+        | Action::DeleteFlushed { .. }
         | Action::Prepare { .. }
         | Action::Commit { .. }
         | Action::Resolve(Resolution::Commit | Resolution::Lost)

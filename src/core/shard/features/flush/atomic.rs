@@ -1,81 +1,76 @@
-//! A flush at one instant: one transaction deletes all the keys of a cut (`replication/cut/`).
+//! A flush at one instant. It finds a cut (`replication/cut/`), and one transaction then hides all
+//! that was written up to that cut (`spanning/flush.rs`). An empty cut needs no transaction.
 //!
-//! The transaction locks the keys, and commits only if the buckets are then still as at the cut.
-//! That is the instant of the flush. From then on a read of an old key waits for the outcome, and
-//! any write comes later and is kept. The logs decide the transaction, so a crash leaves all of
-//! the keys or none. An empty cut needs no transaction.
-//!
-//! New writes to the buckets pause meanwhile. If one gets through, the flush starts again.
+//! New writes to the buckets pause from the cut until it is confirmed, which takes one round of the
+//! logs however many keys there are. If a write gets through, the flush starts again.
 
-use std::mem;
-use std::sync::Arc;
+use rand::RngExt;
 
+use super::UnfinishedFlushes;
 use super::deletes::resolved;
-use super::{FlushOp, UnfinishedFlushes, is_transient};
+use crate::api::access::scope::AccessScope;
 use crate::api::flush::Flush;
-use crate::api::{Command, Fault, Op, Outcome, Page, Reply, Request};
-use crate::hash::{BucketId, Key, Token};
-use crate::limits::{
-    ATOMIC_FLUSH_KEYS_MAX, BATCH_BYTES_MAX, SCAN_TIMEOUT_MS, SPANNING_TIMEOUT_MS,
-    TRANSACTION_KEY_BYTES,
-};
-use crate::shard::calls::cuts::Cut;
+use crate::api::{Fault, Op, Reply, Request};
+use crate::hash::Token;
+use crate::limits::{SCAN_TIMEOUT_MS, SPANNING_TIMEOUT_MS};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
-use crate::shard::features::SpanningOp;
-use crate::shard::protocol::cut::{CutNotice, bucket_bit};
+use crate::shard::features::spanning::FlushTransaction;
+use crate::shard::protocol::cut::CutNotice;
+use crate::shard::protocol::ledger::FlushIntent;
 use crate::shard::protocol::{Message, Origin};
 use crate::shard::replication::cut::{self, CutOp};
-use crate::shard::replication::{ScanOp, full_page};
 use crate::time::Mono;
+
+/// The longest wait before another attempt, in milliseconds. Two flushes must not keep meeting.
+const BACKOFF_MS_MAX: u64 = 100;
 
 #[derive(Debug)]
 pub(super) struct AtomicFlushOp {
     id: OperationId,
     origin: Origin,
     flush: Flush,
-    /// The client's options, as they came and at the level that they resolve to.
-    template: Request,
+    /// The client's options, at the level that they resolve to.
     strict: Request,
     began: Mono,
-    /// `None` while it is being found.
-    cut: Option<Arc<Cut>>,
-    /// The buckets that are yet to be listed, the current one last.
-    unlisted: Vec<BucketId>,
-    keys: Vec<Key>,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    FindingCut,
+    /// With the number of keys at the cut.
+    Committing(u64),
+    WaitingUntil(Mono),
 }
 
 impl Operation for AtomicFlushOp {
     type Owner = UnfinishedFlushes;
 
-    /// Each stage answers by its own deadline.
+    /// The other stages are answered by their own deadlines.
     fn wake(&self) -> Mono {
-        Mono(u64::MAX)
+        if let Stage::WaitingUntil(due) = self.stage { due } else { Mono(u64::MAX) }
     }
 
     fn step(
-        mut self: Box<Self>,
+        self: Box<Self>,
         cx: &mut Context<'_>,
         unfinished: &mut UnfinishedFlushes,
         event: Event,
     ) -> Next<Self> {
-        let Event::Answer(_, Message::ForwardReply { reply, .. }) = event else {
-            return Some(self);
+        let reply = match event {
+            Event::Answer(_, Message::ForwardReply { reply, .. }) => *reply,
+            Event::Timer => return self.find_cut(cx),
+            Event::Answer(..) | Event::ViewChange | Event::RingChange => return Some(self),
         };
-        let listed = if let Reply::Count(cursor) = *reply {
-            self.on_cut(cx, Token(cursor))
-        } else if let Reply::Page(page) = *reply {
-            self.on_page(cx, page)
-        } else if let Reply::BatchWritten { count, .. } = *reply {
-            return self.succeed(cx, unfinished, count);
-        } else {
-            let Reply::Fault(fault) = *reply else { unreachable!("no stage has another reply") };
-            Err(fault)
-        };
-        match listed {
-            Ok(()) if !self.unlisted.is_empty() => Some(self),
-            Ok(()) if self.keys.is_empty() => self.succeed(cx, unfinished, 0),
-            Ok(()) => self.delete(cx),
-            Err(fault) => self.on_fault(cx, fault),
+        match (reply, &self.stage) {
+            (Reply::Count(deleted), &Stage::Committing(keys)) => {
+                // Other requests delete the old keys that they meet.
+                let deleted = if self.flush.scope.is_none() { keys } else { deleted };
+                self.succeed(cx, unfinished, deleted)
+            }
+            (Reply::Count(cursor), _) => self.on_cut(cx, unfinished, Token(cursor)),
+            (Reply::Fault(Fault::KeyInUse), _) => self.try_again(cx),
+            (reply, _) => cx.finish(self.origin, reply),
         }
     }
 }
@@ -89,12 +84,11 @@ impl AtomicFlushOp {
         template: &Request,
     ) -> bool {
         let view = cx.view;
-        // Intents need room on every replica, and the log of a primary does not use them.
-        let has_intents = view.full.is_empty() && !view.has_primary();
-        let Some(layout) = view.layout().filter(|_| has_intents) else { return false };
+        // The log of a primary uses no intents.
+        let Some(layout) = view.layout().filter(|_| !view.has_primary()) else { return false };
         let at_level =
             |bucket| resolved(view, Request { op: Op::Count { bucket }, ..template.clone() });
-        let allows = |&bucket: &BucketId| {
+        let allows = |&bucket: &_| {
             layout.buckets.exists(bucket)
                 && !view.is_convergent(bucket)
                 && layout.conversion(bucket).is_none()
@@ -108,123 +102,72 @@ impl AtomicFlushOp {
             id: cx.operations.open(),
             origin,
             flush: flush.clone(),
-            template: template.clone(),
-            strict: at_level(first),
+            strict: Request { request_id: None, ..at_level(first) },
             began: cx.now.mono,
-            cut: None,
-            unlisted: Vec::new(),
-            keys: Vec::new(),
+            stage: Stage::FindingCut,
         });
         cx.start(operation.id, operation, Self::find_cut);
         true
     }
 
-    fn read_timeout_ms(&self, cx: &Context<'_>) -> u32 {
-        if self.strict.is_timeout_chosen {
+    #[expect(clippy::unnecessary_wraps, reason = "it is a step")]
+    fn find_cut(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let left_ms = if self.strict.is_timeout_chosen {
             self.strict.left_ms
         } else {
             cx.latency.request_timeout_ms(SCAN_TIMEOUT_MS)
-        }
-    }
-
-    #[expect(clippy::unnecessary_wraps, reason = "it is a step")]
-    fn find_cut(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let (origin, left_ms) = (cx.origin_of(self.id, 0), self.read_timeout_ms(cx));
-        CutOp::begin_for_flush(cx, origin, &self.flush.buckets, left_ms);
+        };
+        self.stage = Stage::FindingCut;
+        CutOp::begin_for_flush(cx, cx.origin_of(self.id, 0), &self.flush.buckets, left_ms);
         Some(self)
     }
 
-    fn on_cut(&mut self, cx: &mut Context<'_>, cursor: Token) -> Result<(), Fault> {
-        let cut = cx.cuts.take(self.flush.buckets[0], cursor).ok_or(Fault::KeyInUse)?;
-        let (keys, buckets) = (cut.keys, self.flush.buckets.iter().enumerate());
-        let occupied = buckets.filter(|&(index, _)| cut.stored & bucket_bit(index) != 0);
-        self.unlisted = occupied.map(|(_, &bucket)| bucket).collect();
-        self.cut = Some(cut);
-        self.keys.clear();
-        check_size(cx, usize::try_from(keys).unwrap_or(usize::MAX), 0)?;
-        self.list(cx, Token(0))
-    }
-
-    /// Asks for the next page, if a bucket is left.
-    fn list(&self, cx: &mut Context<'_>, cursor: Token) -> Result<(), Fault> {
-        let (Some(&bucket), Some(cut)) = (self.unlisted.last(), &self.cut) else { return Ok(()) };
-        let (op, left_ms) = (Op::Scan(full_page(bucket, cursor, false)), self.read_timeout_ms(cx));
-        let request = Request { op, left_ms, ..self.strict.clone() };
-        ScanOp::begin_at_cut(cx, cx.origin_of(self.id, 0), request, Arc::clone(cut))
-    }
-
-    fn on_page(&mut self, cx: &mut Context<'_>, page: Page) -> Result<(), Fault> {
-        let is_in_scope = |key: &Key| self.flush.scope.as_ref().is_none_or(|it| it.has_key(key));
-        self.keys.extend(page.items.into_iter().map(|(key, _)| key).filter(is_in_scope));
-        check_size(cx, self.keys.len(), self.keys.iter().map(|key| key.bytes.len()).sum())?;
-        if page.next == Token(0) {
-            self.unlisted.pop();
+    fn on_cut(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        unfinished: &mut UnfinishedFlushes,
+        cursor: Token,
+    ) -> Next<Self> {
+        let Some(cut) = cx.cuts.take(self.flush.buckets[0], cursor) else {
+            return self.try_again(cx);
+        };
+        if cut.written.is_empty() {
+            cut::announce(cx, cut.id, &CutNotice::Close);
+            return self.succeed(cx, unfinished, 0);
         }
-        self.list(cx, page.next)
-    }
-
-    fn delete(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        // The log is not ordered with the plain writes of a key that keeps its siblings.
-        if self.keys.iter().any(|key| cx.view.keeps_losers(key)) {
-            return self.sweep(cx);
-        }
-        let mut keys = mem::take(&mut self.keys);
-        keys.sort_unstable();
-        let op = Op::Conditional(Box::new(Command::DeleteMany { keys }));
-        let request = Request { op, request_id: None, ..self.strict.clone() };
-        let cut = self.cut.clone().expect("the keys are those of a cut");
-        SpanningOp::begin_at_cut(cx, cx.origin_of(self.id, 0), request, cut);
+        let prefixes = self.flush.scope.as_ref().map_or(&[][..], AccessScope::prefixes);
+        let intents = cut.written.iter().map(|(partition, buckets, events)| {
+            let (buckets, prefixes, events) = (buckets.clone(), prefixes.to_vec(), events.clone());
+            (*partition, FlushIntent { buckets, prefixes, events, is_committed: false })
+        });
+        let (origin, intents) = (cx.origin_of(self.id, 0), intents.collect());
+        self.stage = Stage::Committing(cut.keys);
+        FlushTransaction::begin(cx, origin, self.strict.clone(), cut, intents);
         Some(self)
     }
 
     fn succeed(
-        mut self: Box<Self>,
+        self: Box<Self>,
         cx: &mut Context<'_>,
         unfinished: &mut UnfinishedFlushes,
-        deleted: u32,
+        deleted: u64,
     ) -> Next<Self> {
-        self.close_cut(cx);
         if self.flush.scope.is_none() {
             unfinished.buckets.retain(|bucket, _| !self.flush.buckets.contains(bucket));
         }
-        cx.finish(self.origin, Reply::Count(deleted.into()))
+        cx.finish(self.origin, Reply::Count(deleted))
     }
 
-    fn on_fault(mut self: Box<Self>, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
-        // The keys are too many for a transaction, or some of them are damaged.
-        if self.cut.is_some() && fault.outcome() == Outcome::Refused && !is_transient(&fault) {
-            return self.sweep(cx);
-        }
-        self.close_cut(cx);
-        if fault != Fault::KeyInUse {
-            return cx.abort(self.origin, fault);
-        }
+    fn try_again(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let is_chosen = self.strict.is_timeout_chosen;
         let patience_ms = if is_chosen { self.strict.left_ms.into() } else { SPANNING_TIMEOUT_MS };
-        if cx.now.mono.ms_since(self.began) < patience_ms {
-            return self.find_cut(cx);
+        let spent_ms = cx.now.mono.ms_since(self.began);
+        if spent_ms >= patience_ms {
+            let problem = String::from("other clients kept writing while the flush began");
+            return cx.abort(self.origin, cut::refusal(problem));
         }
-        let problem = String::from("other clients kept writing while the flush locked its keys");
-        cx.abort(self.origin, cut::refusal(problem))
+        let backoff_ms = cx.random.random_range(0..=spent_ms.min(BACKOFF_MS_MAX));
+        self.stage = Stage::WaitingUntil(cx.now.mono.plus_ms(backoff_ms));
+        Some(self)
     }
-
-    /// Hands over to a flush that deletes the keys page by page.
-    fn sweep(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        self.close_cut(cx);
-        FlushOp::begin_sweep(cx, self.origin, &self.flush, &self.template);
-        None
-    }
-
-    fn close_cut(&mut self, cx: &mut Context<'_>) {
-        if let Some(cut) = self.cut.take() {
-            cut::announce(cx, cut.id, &CutNotice::Close);
-        }
-    }
-}
-
-fn check_size(cx: &Context<'_>, keys: usize, bytes: usize) -> Result<(), Fault> {
-    let fits = keys <= ATOMIC_FLUSH_KEYS_MAX
-        && bytes <= BATCH_BYTES_MAX
-        && keys * TRANSACTION_KEY_BYTES + bytes <= cx.node_memory();
-    if fits { Ok(()) } else { Err(Fault::BatchTooLarge { keys: keys as u64, bytes: bytes as u64 }) }
 }

@@ -1,9 +1,9 @@
 //! FLUSHDB and FLUSHALL. The shard that gets the request completes it, whatever its client does.
 //!
-//! At `strict` it is one transaction (`atomic.rs`). This file has the *sweep*, for other levels and
-//! for what no transaction deletes: too many keys, convergent values, siblings, and the keys of a
-//! cluster with a primary or a full node. A sweep scans its buckets page by page, and deletes the
-//! keys of each page (`deletes.rs`) with ordinary requests at the client's level. It is not atomic.
+//! At `strict` it takes effect at one instant (`atomic.rs`). This file has the *sweep*, for other
+//! levels, convergent buckets and a cluster with a primary. A sweep scans its buckets page by page,
+//! and deletes the keys of each page (`deletes.rs`) with ordinary requests at the client's level.
+//! It is not atomic.
 //!
 //! When it finds its first key, the flush *begins*: it stores its markers (`unfinished.rs`), and
 //! asks the replicas for the [`Cutoff`] of each partition. It then spares every string that is set
@@ -147,16 +147,13 @@ impl FlushOp {
             return cx.fail(origin, overloaded("too many flushes are running"));
         }
         let template = Request { op: Op::Count { bucket: BucketId::default() }, ..request.clone() };
-        if !AtomicFlushOp::begin(cx, origin, flush, &template) {
-            Self::begin_sweep(cx, origin, flush, &template);
+        if AtomicFlushOp::begin(cx, origin, flush, &template) {
+            return;
         }
-    }
-
-    fn begin_sweep(cx: &mut Context<'_>, origin: Origin, flush: &Flush, template: &Request) {
         let mut operation = Box::new(Self {
             id: cx.operations.open(),
             origin,
-            template: template.clone(),
+            template,
             flush: flush.clone(),
             markers: Vec::new(),
             cutoffs: BTreeMap::new(),

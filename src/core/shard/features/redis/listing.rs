@@ -11,6 +11,9 @@
 //! The listing has every key that exists from the request until its reply, and none that is absent
 //! throughout. The keys that the script uses appear as its transaction sees them
 //! (`redis/eval/keys/listing.rs`).
+//!
+//! At `strict`, the scans follow a cut (`replication/cut/`), and new writes to the bucket pause.
+//! The script takes effect only if the bucket is then still as at the cut, so the listing is exact.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,9 +32,9 @@ use crate::marks::sometimes;
 use crate::redis::aborted;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Origin;
-use crate::shard::replication::ScanOp;
 use crate::shard::replication::read::count::CountOp;
-use crate::shard::view::Demand;
+use crate::shard::replication::{ScanOp, cut};
+use crate::shard::view::{Demand, ShardView};
 
 /// A scan takes this many times the keys that are listed, so that a loop over SCAN needs few runs.
 const GROWTH: usize = 8;
@@ -55,6 +58,10 @@ pub(super) struct Scanner {
     gap: Gap,
     is_guess: bool,
     deadline: Deadline,
+}
+
+pub(super) fn needs_cut(view: &ShardView, script: &Transaction, request: &Request) -> bool {
+    cut::is_strict(request) && !view.is_convergent(script.bucket.id())
 }
 
 /// Gives a script a listing that covers nothing, so that its next run names a gap.

@@ -1,6 +1,8 @@
 //! Takes a transaction along the path that `view/plan/transactions.rs` has chosen, and publishes
 //! its messages after the commit.
 
+use std::sync::Arc;
+
 use rand::RngExt;
 
 use super::blocking::BlockingOp;
@@ -12,21 +14,27 @@ use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction};
 use crate::api::{
     BatchKind, Command, Expiry, Fault, InternalReply, Item, Op, Reply, Request, Rerun,
 };
-use crate::hash::Key;
+use crate::hash::{Key, Token};
+use crate::limits::SCAN_TIMEOUT_MS;
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop};
 use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script, trace};
+use crate::shard::calls::cuts::Cut;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
-use crate::shard::features::Redis;
 use crate::shard::features::spanning::batches::EarlierBatchOp;
+use crate::shard::features::{Redis, SpanningOp};
+use crate::shard::protocol::cut::CutNotice;
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::batch;
 use crate::shard::replication::convergent::block::Block;
+use crate::shard::replication::cut::{self, CutOp};
 use crate::shard::view::plan::{TransactionPath, may_wait_across_partitions, plan_transaction};
 use crate::time::Mono;
 
 /// How long a part of the work may outlast the deadline, so that its own verdict arrives first.
 const GRACE_MS: u32 = 20;
+/// The cuts after which a script that lists keys is refused. Each makes other writers wait.
+const CUTS_MAX: u32 = 10;
 /// The request indexes of the parts of the work. Those of a convergent block come last.
 const COMMIT: usize = 0;
 const BROADCAST: usize = 1;
@@ -50,6 +58,10 @@ pub(crate) struct TransactionOp {
     is_traced: bool,
     /// When all scans for a script must have ended, once the first has begun.
     listing_deadline: Option<Deadline>,
+    /// At `strict`, the cut of the bucket that a script lists (`listing.rs`).
+    cut: Option<Arc<Cut>>,
+    /// The number of cuts that it has looked for.
+    cuts: u32,
     stage: Stage,
 }
 
@@ -65,6 +77,8 @@ enum Stage {
     Recalling(Preparation),
     /// The transaction runs across partitions.
     Spanning,
+    /// A script waits for a cut of the bucket that it lists.
+    Cutting(Transaction),
     /// The keys that a script lists are being scanned.
     Listing(Box<Scanner>),
     /// The transaction is committed, and its messages are on their way.
@@ -127,20 +141,27 @@ impl Operation for TransactionOp {
             }
             Stage::Committing(_) | Stage::Merging(_) => self.deadline.at().plus_ms(GRACE_MS.into()),
             // These always answer in time.
-            Stage::Recalling(_) | Stage::Spanning | Stage::Listing(_) | Stage::Publishing(_) => {
-                Mono(u64::MAX)
-            }
+            Stage::Recalling(_)
+            | Stage::Spanning
+            | Stage::Cutting(_)
+            | Stage::Listing(_)
+            | Stage::Publishing(_) => Mono(u64::MAX),
         }
     }
 
     fn step(self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis, event: Event) -> Next<Self> {
-        match event {
+        let cut = self.cut.as_ref().map(|cut| cut.id);
+        let next = match event {
             Event::Answer(by, Message::ForwardReply { reply, .. }) if cx.view.is_me(by.from) => {
                 self.on_reply(cx, redis, by.request_index, *reply)
             }
             Event::Timer => self.on_timer(cx, redis),
             Event::Answer(..) | Event::ViewChange | Event::RingChange => Some(self),
+        };
+        if let Some(cut) = cut.filter(|_| next.as_ref().is_none_or(|next| next.cut.is_none())) {
+            cut::announce(cx, cut, &CutNotice::Close);
         }
+        next
     }
 }
 
@@ -245,7 +266,11 @@ impl TransactionOp {
         self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
         let request =
             self.request(cx, Op::Conditional(Box::new(Command::Transaction(transaction))));
-        redis.span(cx, cx.origin_of(self.id, COMMIT), request, guesses);
+        let origin = cx.origin_of(self.id, COMMIT);
+        match self.cut.clone() {
+            Some(cut) => SpanningOp::begin_at_cut(cx, origin, request, guesses, cut),
+            None => redis.span(cx, origin, request, guesses),
+        }
         self.stage = Stage::Spanning;
     }
 
@@ -261,6 +286,8 @@ impl TransactionOp {
             is_confined: false,
             is_traced: false,
             listing_deadline: None,
+            cut: None,
+            cuts: 0,
             stage,
         })
     }
@@ -277,6 +304,7 @@ impl TransactionOp {
             | (Stage::Committing(_) | Stage::Spanning, COMMIT, Reply::Fault(fault)) => {
                 self.fail(cx, redis, fault)
             }
+            (Stage::Cutting(_), LISTING, reply) => self.on_cut(cx, redis, reply),
             (Stage::Listing(_), LISTING, reply) => self.on_listed(cx, redis, reply),
             (Stage::Merging(block), FIRST_OF_BLOCK.., reply) => {
                 block.on_reply(cx, index - FIRST_OF_BLOCK, reply);
@@ -332,8 +360,14 @@ impl TransactionOp {
         match (Rerun::of(&fault).cloned(), self.script.take()) {
             // The commands of a run are refused, and then run alone.
             (Some(Rerun::CannotList), Some(mut script)) if !script.is_run() => {
+                if listing::needs_cut(cx.view, &script, &self.request) {
+                    return Box::new(self).find_cut(cx, script);
+                }
                 listing::attach_empty(cx, &mut script);
                 return Box::new(self).rerun(cx, redis, script);
+            }
+            (None, Some(script)) if fault == Fault::KeyInUse && self.cut.is_some() => {
+                return Box::new(self).find_cut(cx, script);
             }
             (Some(Rerun::Unlisted(gap)), Some(script)) => {
                 return Box::new(self).list(cx, script, gap);
@@ -341,9 +375,10 @@ impl TransactionOp {
             (_, script) => self.script = script,
         }
         let Self { origin, request, deadline, notices, script, .. } = self;
-        let Some((transaction, channels)) = script.zip(receivers::uncounted(&fault)) else {
+        let Some((mut transaction, channels)) = script.zip(receivers::uncounted(&fault)) else {
             return cx.abort(origin, fault);
         };
+        transaction.listing.take_if(|_| self.cut.is_some());
         ReceiversOp { origin, request, deadline, transaction, channels }.begin(cx, redis, notices);
         None
     }
@@ -355,10 +390,48 @@ impl TransactionOp {
         script: Transaction,
         gap: Gap,
     ) -> Next<Self> {
+        let deadline = self.listing_deadline();
+        self.scan(cx, Box::new(Scanner::new(script, gap, deadline)))
+    }
+
+    fn listing_deadline(&mut self) -> Deadline {
         let is_chosen = self.request.is_timeout_chosen;
         let first = if is_chosen { self.deadline } else { self.deadline.for_large_script() };
-        let deadline = *self.listing_deadline.get_or_insert(first);
-        self.scan(cx, Box::new(Scanner::new(script, gap, deadline)))
+        *self.listing_deadline.get_or_insert(first)
+    }
+
+    fn find_cut(mut self: Box<Self>, cx: &mut Context<'_>, script: Transaction) -> Next<Self> {
+        let left_ms = self.listing_deadline().left_ms(cx.now.mono).min(SCAN_TIMEOUT_MS);
+        self.cuts += 1;
+        if left_ms == 0 || self.cuts > CUTS_MAX {
+            let problem = String::from("other clients kept writing while the script listed keys");
+            return cx.abort(self.origin, cut::refusal(problem));
+        }
+        CutOp::begin_for_flush(cx, cx.origin_of(self.id, LISTING), &[script.bucket.id()], left_ms);
+        (self.cut, self.stage) = (None, Stage::Cutting(script));
+        Some(self)
+    }
+
+    fn on_cut(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        reply: Reply,
+    ) -> Next<Self> {
+        let Stage::Cutting(mut script) = std::mem::replace(&mut self.stage, Stage::Spanning) else {
+            unreachable!("the caller matched the stage")
+        };
+        let Reply::Count(cursor) = reply else { return cx.finish(self.origin, reply) };
+        self.cut = cx.cuts.take(script.bucket.id(), Token(cursor));
+        if self.cut.is_none() {
+            return self.find_cut(cx, script);
+        }
+        if script.keys.is_empty() {
+            // Any key makes it a transaction across partitions, which confirms the cut.
+            script.keys.push(script.bucket.key(bytes::Bytes::new()));
+        }
+        listing::attach_empty(cx, &mut script);
+        self.rerun(cx, redis, script)
     }
 
     fn scan(mut self: Box<Self>, cx: &mut Context<'_>, scanner: Box<Scanner>) -> Next<Self> {

@@ -5,6 +5,7 @@
 //! client usually gets its reply before that last round, because reads of a locked key wait.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -14,11 +15,12 @@ use super::rounds::Rounds;
 use super::subject::Subject;
 use crate::api::{Fault, Reply};
 use crate::causality::Dot;
-use crate::hash::{Key, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
+use crate::shard::calls::cuts::Cut;
 use crate::shard::protocol::steps::{Action, Home, Part, Resolution, Step};
 use crate::shard::replication::cut::CutOp;
 use crate::shard::view::Demand;
@@ -42,6 +44,8 @@ pub(super) struct Commit {
     keys: BTreeMap<PartitionId, Vec<Key>>,
     /// The home's part, if the decision carries it.
     home_part: Option<Part>,
+    /// The cut that is yet to be confirmed, once the keys are validated or locked.
+    cut: Option<Arc<Cut>>,
 }
 
 /// The round that is under way.
@@ -50,8 +54,6 @@ enum CommitPhase {
     Validating,
     Locking,
     Preparing,
-    /// The keys of a flush are locked, and its cut is being confirmed.
-    Confirming,
     Deciding,
     Resolving,
 }
@@ -75,8 +77,8 @@ impl Commit {
         fetches: &Fetches,
         home: Home,
     ) -> Self {
-        let must_commit = (subject.stores_results() || subject.cut.is_some())
-            && !matches!(plan.reply, Reply::Fault(_));
+        let cut = subject.cut.clone().filter(|_| !matches!(plan.reply, Reply::Fault(_)));
+        let must_commit = subject.stores_results() && !matches!(plan.reply, Reply::Fault(_));
         if !must_commit && !plan.writes() {
             // A session must never see less than it has read here.
             if let Reply::Evaluated { result, .. } = &mut plan.reply
@@ -86,13 +88,14 @@ impl Commit {
             }
             let (commit, shares) = Self::new(cx, rounds, plan, home, CommitPhase::Validating);
             commit.validate(cx, (subject, rounds), shares, fetches);
-            return commit;
+            return Self { cut, ..commit };
         }
         // All tries of a request meet at its first key, also those that run in a group.
         if subject.has_given_id() || !plan.shares.contains_key(&home.partition) {
             plan.lock(fetches, &subject.first);
         }
         let (mut commit, shares) = Self::new(cx, rounds, plan, home, CommitPhase::Preparing);
+        commit.cut = cut;
         commit.prepare(cx, (subject, rounds), shares);
         commit
     }
@@ -119,7 +122,7 @@ impl Commit {
     ) -> (Self, BTreeMap<PartitionId, Share>) {
         rounds.release(cx, |partition| !shares.contains_key(&partition));
         let (reply, events, keys) = (Some(reply), Vec::new(), BTreeMap::new());
-        (Self { phase, home, reply, published, events, keys, home_part: None }, shares)
+        (Self { phase, home, reply, published, events, keys, home_part: None, cut: None }, shares)
     }
 
     fn validate(
@@ -156,7 +159,7 @@ impl Commit {
             // Only an intent orders a plain write of one key with a plain read of another.
             if partition == self.home.partition
                 && !is_locking
-                && subject.cut.is_none()
+                && self.cut.is_none()
                 && (keys.len() == 1 && is_quick || !has_plain_writes(cx, &keys))
             {
                 self.home_part = Some(part);
@@ -190,6 +193,11 @@ impl Commit {
     }
 
     pub(super) fn advance(&mut self, cx: &mut Context<'_>, shared: Shared<'_>) -> CommitProgress {
+        if let Some(cut) = self.cut.take().filter(|_| !planted(Bug::ListingNotConfirmed)) {
+            let origin = shared.1.await_other(cx, self.home.partition);
+            CutOp::confirm(cx, origin, &cut, shared.1.attempt.age);
+            return CommitProgress::Waiting;
+        }
         match self.phase {
             CommitPhase::Validating => {
                 cx.spanning.commits += u64::from(!matches!(self.reply, Some(Reply::Fault(_))));
@@ -197,16 +205,7 @@ impl Commit {
             }
             CommitPhase::Locking => CommitProgress::Locked,
             CommitPhase::Preparing if shared.1.left_ms(cx.now.mono) == 0 => CommitProgress::TooSlow,
-            CommitPhase::Preparing
-                if let Some(cut) = &shared.0.cut
-                    && !planted(Bug::FlushNotConfirmed) =>
-            {
-                let origin = shared.1.await_other(cx, self.home.partition);
-                CutOp::confirm(cx, origin, cut, shared.1.attempt.age);
-                self.phase = CommitPhase::Confirming;
-                CommitProgress::Waiting
-            }
-            CommitPhase::Preparing | CommitPhase::Confirming => self.decide(cx, shared),
+            CommitPhase::Preparing => self.decide(cx, shared),
             CommitPhase::Deciding => self.resolve(cx, shared),
             CommitPhase::Resolving => {
                 shared.1.tell(cx, self.home.partition, Action::Forget);
@@ -232,7 +231,8 @@ impl Commit {
 
     fn resolve(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> CommitProgress {
         cx.spanning.commits += 1;
-        let waits = rounds.work_ms() > QUICK_WORK_MS_MAX || must_be_applied(cx, subject, rounds);
+        let waits = rounds.work_ms() > QUICK_WORK_MS_MAX
+            || must_be_applied(cx, subject.first.bucket, rounds);
         let reply = if waits { None } else { self.take_reply() };
         if reply.is_some() {
             rounds.restart_clock(cx);
@@ -254,7 +254,7 @@ impl Commit {
     ) -> Option<Reply> {
         let detail = match self.phase {
             CommitPhase::Resolving
-                if self.reply.is_some() && !must_be_applied(cx, subject, rounds) =>
+                if self.reply.is_some() && !must_be_applied(cx, subject.first.bucket, rounds) =>
             {
                 return self.take_reply();
             }
@@ -265,7 +265,6 @@ impl Commit {
             CommitPhase::Validating
             | CommitPhase::Locking
             | CommitPhase::Preparing
-            | CommitPhase::Confirming
             | CommitPhase::Deciding => {
                 return None;
             }
@@ -288,12 +287,12 @@ fn has_plain_writes(cx: &Context<'_>, keys: &[Key]) -> bool {
 }
 
 /// Whether the client may go on to read in a way that does not wait for intents.
-fn must_be_applied(cx: &Context<'_>, subject: &Subject, rounds: &Rounds) -> bool {
+pub(super) fn must_be_applied(cx: &Context<'_>, written: BucketId, rounds: &Rounds) -> bool {
     let mut indexes =
         cx.view.layout().into_iter().flat_map(|layout| layout.extension.indexes.enabled());
     rounds.request.session.is_some()
         || !Demand::of_write(&rounds.request).is_simple_majority()
-        || indexes.any(|(bucket, _)| bucket == subject.first.bucket)
+        || indexes.any(|(bucket, _)| bucket == written)
 }
 
 /// Adds the dots of the writes to a reply.

@@ -167,16 +167,17 @@ impl SpanningOp {
         Self::start(cx, origin, request, subject, guesses);
     }
 
-    /// Starts a command that commits only if a cut still holds, and else fails with `KeyInUse`.
+    /// Starts a script that takes effect only if a cut still holds, and else fails with `KeyInUse`.
     pub(crate) fn begin_at_cut(
         cx: &mut Context<'_>,
         origin: Origin,
         mut request: Request,
+        guesses: Vec<Key>,
         cut: Arc<Cut>,
     ) {
         let command = take_command(&mut request);
         let subject = Subject { cut: Some(cut), ..Subject::new(cx, &request, command) };
-        Self::start(cx, origin, request, subject, Vec::new());
+        Self::start(cx, origin, request, subject, guesses);
     }
 
     pub(super) fn start(
@@ -438,11 +439,8 @@ impl SpanningOp {
         let fault = if let (Goal::Replay(_), Some(name)) = (&self.goal, self.subject.name) {
             let detail = String::from("an earlier try is committed, but could not be read");
             Fault::OutcomeUnknown { request_id: name.id, detail }
-        } else if let Fault::OutcomeUnknown { detail, .. } = fault {
-            let detail = format!("{detail}; nothing was applied; retry");
-            Fault::Unavailable { needed: 1, answered: 0, detail }
         } else {
-            fault
+            as_refusal(fault)
         };
         self.end(cx, Reply::Fault(fault))
     }
@@ -466,6 +464,13 @@ impl SpanningOp {
         }
         cx.answer(origin, Seq(0), reply);
     }
+}
+
+/// The fault of a transaction that has not committed, whatever became of its step.
+pub(super) fn as_refusal(fault: Fault) -> Fault {
+    let Fault::OutcomeUnknown { detail, .. } = fault else { return fault };
+    let detail = format!("{detail}; nothing was applied; retry");
+    Fault::Unavailable { needed: 1, answered: 0, detail }
 }
 
 /// The time of the leaders, and a time for scripts that is not before it.

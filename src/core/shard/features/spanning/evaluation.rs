@@ -116,7 +116,7 @@ impl Plan {
 impl Share {
     pub(super) fn into_part(self) -> (Vec<Key>, Part) {
         let (keys, uses) = self.uses.into_iter().unzip();
-        (keys, Part { uses, pages: self.pages, key_events: self.key_events })
+        (keys, Part { uses, pages: self.pages, key_events: self.key_events, flush: None })
     }
 }
 

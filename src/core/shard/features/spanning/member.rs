@@ -101,7 +101,10 @@ impl Member {
             if planted(Bug::GroupHidesWrites) {
                 return !is_same;
             }
-            !is_same || keyspace.is_written(key)
+            // Deleting an absent key changes nothing.
+            !is_same
+                || keyspace.is_written(key)
+                    && (absent_at(watched).is_none() || keyspace.has_value(key))
         })
     }
 

@@ -19,6 +19,7 @@
 //! | `fetches` | the keys and pages that an attempt has, and those that it still needs |
 //! | `evaluation` | runs the commands, and divides their effects among the partitions |
 //! | `scouting` | guesses the keys that a script has not declared |
+//! | `flush` | the transaction of a flush, which has no keys |
 //! | `batches` | whether an earlier attempt was written as a batch |
 
 pub(super) mod batches;
@@ -26,6 +27,7 @@ mod commit;
 mod driver;
 mod evaluation;
 mod fetches;
+mod flush;
 mod group;
 mod member;
 mod rounds;
@@ -36,5 +38,6 @@ mod subject;
 mod tests;
 
 pub(crate) use driver::SpanningOp;
+pub(super) use flush::FlushTransaction;
 pub(super) use group::Group;
 pub(super) use member::Member;

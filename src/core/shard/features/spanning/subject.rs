@@ -34,7 +34,7 @@ pub(super) struct Subject {
     pub(super) overwritten: Vec<Key>,
     /// The transactions that run in place of the command, which then only has their keys.
     pub(super) group: Option<Group>,
-    /// For a flush: the cut that must still hold once all keys are locked.
+    /// For a script that lists keys: the cut that must still hold when the script takes effect.
     pub(super) cut: Option<Arc<Cut>>,
 }
 

@@ -16,6 +16,7 @@ use crate::api::transaction::Arrival;
 use crate::causality::{Actor, Dot, Object, PartitionClock, RoundId};
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::ordering::OrderBy;
+use crate::planted::{Bug, planted};
 use crate::shard::protocol::consensus::{Ballot, LogEntry};
 use crate::shard::protocol::ledger::{Intent, Ledger, Lock};
 use crate::shard::protocol::owners::Owner;
@@ -44,6 +45,8 @@ pub(super) struct Holder {
     pub(super) number: u64,
     /// Sorted by token.
     pub(super) locks: Vec<Lock>,
+    /// The buckets of a flush. It locks them as a whole, and none of their keys.
+    flushed: Vec<BucketId>,
     pub(super) stage: Stage,
 }
 
@@ -88,6 +91,13 @@ impl Locks {
     /// Whether a key may have a lock for which the log waits too. It never waits for a guard.
     pub(crate) fn has_intent(&self, token: Token) -> bool {
         self.is_unread || self.holders.iter().any(|holder| holder.at(token).next().is_some())
+    }
+
+    /// Whether a flush may have removed the values that this replica has in a bucket.
+    #[inline]
+    pub(crate) fn has_flush(&self, bucket: BucketId) -> bool {
+        self.holders.iter().any(|holder| holder.flushed.contains(&bucket))
+            && !planted(Bug::FlushedKeyShown)
     }
 
     /// Whether one of these keys may have the intent of a transaction whose age is not `own`.
@@ -200,7 +210,7 @@ impl Locks {
 
     /// The holder of an intent, which begins at `stage` if it is new.
     fn holder_of(&mut self, intent: Intent, stage: Stage) -> &mut Holder {
-        let Intent { id, locks, coordinator, home, .. } = intent;
+        let Intent { id, locks, coordinator, home, flush, .. } = intent;
         if let Some(index) = self.holders.iter().position(|holder| holder.id == id) {
             let holder = &mut self.holders[index];
             if holder.locks != locks {
@@ -218,7 +228,8 @@ impl Locks {
             self.holders.iter().find(|holder| holder.id.age == id.age).map(|holder| holder.number);
         let number = earlier.unwrap_or_else(|| self.next_number());
         let (owner, home) = (Owner::new(coordinator, id.age), home.partition);
-        self.holders.push(Holder { id, owner, home, number, locks, stage });
+        let flushed = flush.map(|flush| flush.buckets).unwrap_or_default();
+        self.holders.push(Holder { id, owner, home, number, locks, flushed, stage });
         self.holders.last_mut().expect("it was just added")
     }
 }
@@ -227,7 +238,10 @@ impl Holder {
     fn covers(&self, keys: Keys) -> bool {
         match keys {
             Keys::At(token) => self.at(token).next().is_some(),
-            Keys::Of(bucket) => self.locks.iter().any(|lock| lock.bucket == bucket),
+            Keys::Of(bucket) => {
+                self.flushed.contains(&bucket)
+                    || self.locks.iter().any(|lock| lock.bucket == bucket)
+            }
             Keys::All => true,
         }
     }

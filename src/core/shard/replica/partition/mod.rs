@@ -54,6 +54,7 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{REFUSED_BUCKET, ReplicaItem, Seq, Witness};
+use crate::time::Hlc;
 use compared_range::Comparison;
 use dot_log::DotLog;
 use doubt::Doubt;
@@ -423,6 +424,7 @@ impl Partition {
             merged.clone_from(&object);
         }
         if self.state == State::Rebuilding {
+            drop_what_the_log_has_read(&mut merged);
             self.note_unconfirmed(&key, &held, &object, &merged);
         }
         let is_revived = self.may(Duty::SpreadRemoval) && self.revived.remove(&key);
@@ -639,4 +641,21 @@ fn missing(before: &Object, after: &Object) -> Dots {
         .dots()
         .filter(|dot| after.entries.binary_search_by_key(dot, |entry| entry.dot).is_err())
         .collect()
+}
+
+/// Removes a plain value beside the value with which the log has replaced it. That one may have
+/// lost its context, and would then lose, because it has inherited the timestamp.
+fn drop_what_the_log_has_read(object: &mut Object) {
+    let Some(logged) = object.entries.iter().rfind(|entry| entry.dot.actor.is_log()) else {
+        return;
+    };
+    let was_read = |entry: &Entry| {
+        entry.hlc == logged.hlc
+            && !entry.dot.actor.is_log()
+            && !entry.is_part()
+            && entry.origin().is_none()
+    };
+    if let Some(index) = object.entries.iter().position(was_read).filter(|_| logged.hlc != Hlc(0)) {
+        object.ctx.raise_to(object.entries.remove(index).dot);
+    }
 }

@@ -7,7 +7,6 @@ use crate::api::collection::paged::Head;
 use crate::api::{Attempt, Expiry, RequestId};
 use crate::causality::{NodeId, NodeTag, Overwrite};
 use crate::shard::replica::WriteIdentity;
-use crate::time::Hlc;
 
 /// A read repaired a replica whose record was corrupt. The replica filled the empty object with its
 /// clock, which covered the value's dot, so the merge treated the value as deleted and the next
@@ -118,6 +117,21 @@ fn a_former_owner_that_regains_a_partition_knows_what_its_values_replaced() {
     };
     assert_eq!(merged(Object::of_event(newer)), [newer]);
     assert_eq!(merged(Object::default()), [older], "a purged record is no delete");
+}
+
+#[test]
+fn a_value_of_the_log_that_has_lost_its_context_still_replaces_what_it_read() {
+    let at = |actor, seq| {
+        let entry = Entry::register(Dot { actor, seq }, Hlc::from_unix_ms(5), "v".into());
+        Object { entries: vec![entry], ..Object::default() }
+    };
+    let (read, logged) = (at(Actor::new(NodeTag(1), 1), 1), at(Actor(9), 7));
+    for (stored, sent) in [(&logged, &read), (&read, &logged)] {
+        let mut rebuilding = Partition { state: State::Rebuilding, ..ready(7) };
+        let item = ReplicaItem::of_state(Key::plain("k"), sent.clone());
+        let record = rebuilding.absorb(Some(stored.clone()), item, false).expect("news");
+        assert_eq!(record.object.entries, logged.entries);
+    }
 }
 
 /// An event that arrives out of order lies above the clock's base. A replica whose dot log could

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::causality::NodeId;
+use crate::causality::{NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::ordering::OrderBy;
 use crate::planted::{Bug, planted};
@@ -30,6 +30,8 @@ pub(super) struct Sources {
     pub(super) keys: u64,
     pub(super) stored: u32,
     pub(super) nodes: SmallVec<[NodeId; 3]>,
+    /// The writes that they have seen, if the collect has asked for clocks.
+    pub(super) events: PartitionClock,
 }
 
 #[derive(Debug)]
@@ -53,13 +55,14 @@ struct Replica {
     class: usize,
 }
 
-/// With `is_atomic`, all reports are of one instant, so no previous collect is needed.
+/// With `is_atomic`, all reports are of one instant, so no previous collect is needed. With
+/// `joins_all`, replicas may differ, and the cut has whatever any of them has.
 pub(super) fn judge(
     view: &ShardView,
     survey: &Survey,
     partitions: Range<u32>,
     previous: Option<&Collected>,
-    is_atomic: bool,
+    (is_atomic, joins_all): (bool, bool),
 ) -> Judgement {
     let ring_epoch = view.ring_epoch();
     let previous = previous.filter(|it| it.ring_epoch == ring_epoch && it.partitions == partitions);
@@ -79,19 +82,24 @@ pub(super) fn judge(
         let states = previous.map_or(&[][..], |previous| &previous.replicas[index][..]);
         replicas.clear();
         for &(node, ref report) in survey.reports(number) {
-            if let Finding::Contents(contents) = report.finding
+            if let Finding::Contents(contents, _) = report.finding
                 && members.contains(&node)
             {
                 let before = states.iter().find(|state| state.node == node).copied();
-                let (is_in_doubt, class) = (report.is_in_doubt, replicas.len());
+                let (is_in_doubt, class) =
+                    (report.is_in_doubt, if joins_all { 0 } else { replicas.len() });
                 replicas.push(Replica { node, contents, is_in_doubt, before, class });
             }
         }
         classify(&mut replicas);
         found.collected.replicas.push(replicas.iter().map(Replica::state).collect());
         let is_atomic = is_atomic || planted(Bug::CutCollectsOnce);
+        let all = joins_all.then(|| replicas.clone());
         match keep_calm(&mut replicas, Quorum::majority(members).size(), is_atomic) {
-            Ok(()) => found.add_sources(view, partition, &mut replicas),
+            Ok(()) => {
+                replicas = all.unwrap_or(replicas);
+                found.add_sources(view, (survey, partition), &mut replicas);
+            }
             Err(obstacle) => found.add_obstacle(obstacle, partition, &replicas),
         }
     }
@@ -101,7 +109,12 @@ pub(super) fn judge(
 impl Judgement {
     /// Inexact counts differ in the expiries and deletes that their replicas have noticed, and
     /// never in the values that they have seen. So the one with the fewest keys is right.
-    fn add_sources(&mut self, view: &ShardView, partition: PartitionId, calm: &mut [Replica]) {
+    fn add_sources(
+        &mut self,
+        view: &ShardView,
+        (survey, partition): (&Survey, PartitionId),
+        calm: &mut [Replica],
+    ) {
         if calm.iter().all(|replica| replica.contents.clock.is_none()) {
             return;
         }
@@ -111,7 +124,21 @@ impl Judgement {
         });
         let nodes = calm.iter().map(|replica| replica.node).collect();
         let stored = calm.iter().fold(0, |all, replica| all | replica.contents.stored);
-        self.sources.push(Sources { partition, keys: calm[0].contents.keys, stored, nodes });
+        let mut events = PartitionClock::new();
+        for (node, report) in survey.reports(partition.0.into()) {
+            if let Finding::Contents(_, Some(clock)) = &report.finding
+                && calm.iter().any(|replica| replica.node == *node)
+            {
+                events.join(clock);
+            }
+        }
+        self.sources.push(Sources {
+            partition,
+            keys: calm[0].contents.keys,
+            stored,
+            nodes,
+            events,
+        });
     }
 
     fn add_obstacle(&mut self, obstacle: Obstacle, partition: PartitionId, replicas: &[Replica]) {

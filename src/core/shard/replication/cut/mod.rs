@@ -32,8 +32,9 @@
 //! * DBSIZE adds up the reports.
 //! * For KEYS, each replica opens a snapshot as it reports (`replica/key_snapshots.rs`). Writes go
 //!   on while a scan reads each partition from one replica of its calm majority.
-//! * A flush lists the keys in the same way, and locks them in a transaction. It commits only if a
-//!   further collect *confirms* that nothing has changed (`features/flush/atomic.rs`).
+//! * A flush takes the replicas' clocks, and stores them as the intents of a transaction. It commits
+//!   only if a further collect *confirms* that nothing has changed (`features/flush/atomic.rs`).
+//!   Full replicas cannot catch up, so while there are any it does without the first rule.
 //!
 //! The alternative is to stop the replicas while they mark their state. But a mark may then have a
 //! write that is on no majority yet, which a read could miss after a later write has finished.
@@ -60,7 +61,7 @@ use crate::shard::calls::cuts::{Collected, Cut};
 use crate::shard::calls::log_requests::{Continuation, submit};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Stragglers};
 use crate::shard::protocol::consensus::{Job, Task};
-use crate::shard::protocol::cut::{Collect, CutNotice};
+use crate::shard::protocol::cut::{Collect, CutNotice, bucket_bit};
 use crate::shard::protocol::survey::{Body, Subject};
 use crate::shard::protocol::{CallId, Message, Origin, Seq};
 use crate::shard::view::{Demand, Quorum};
@@ -300,7 +301,7 @@ impl CutOp {
     }
 
     fn has_snapshots(&self) -> bool {
-        matches!(self.purpose, Purpose::List(_) | Purpose::Flush)
+        matches!(self.purpose, Purpose::List(_))
     }
 
     fn partitions(&self, cx: &Context<'_>) -> Range<u32> {
@@ -326,6 +327,7 @@ impl CutOp {
             buckets: self.buckets.clone(),
             snapshot: self.has_snapshots().then(|| cx.operations.call(self.id, self.first_call)),
             unix_ms: self.unix_ms,
+            wants_clocks: matches!(self.purpose, Purpose::Flush),
             flush: if let Purpose::Confirm(flush) = self.purpose { Some(flush) } else { None },
             stuck: mem::take(&mut self.stuck),
         };
@@ -369,8 +371,11 @@ impl CutOp {
         let is_atomic = !is_confirming
             && cx.partitions.shards() == 1
             && cx.view.layout().is_some_and(|layout| layout.roles.len() == 1);
+        let joins_all = matches!(self.purpose, Purpose::Flush | Purpose::Confirm(_))
+            && !cx.view.full.is_empty();
         let previous = self.previous.as_deref();
-        let found = calm::judge(cx.view, &survey, self.partitions(cx), previous, is_atomic);
+        let found =
+            calm::judge(cx.view, &survey, self.partitions(cx), previous, (is_atomic, joins_all));
         let snapshot = cx.operations.call(self.id, self.first_call);
         let collected = Arc::new(found.collected);
         self.first_call = survey.next_call();
@@ -381,7 +386,9 @@ impl CutOp {
                 return self.fail(cx, Fault::KeyInUse);
             }
         } else {
-            cx.cuts.remember(&self.buckets, Arc::clone(&collected));
+            if !joins_all {
+                cx.cuts.remember(&self.buckets, Arc::clone(&collected));
+            }
             self.previous = Some(Arc::clone(&collected));
         }
         if self.obstacle.is_none() {
@@ -437,13 +444,19 @@ impl CutOp {
         } else if self.has_paused {
             announce(cx, id, &CutNotice::Resume);
         }
-        if !self.has_snapshots() {
+        if !self.has_snapshots() && !is_flush {
             return cx.finish(self.origin, Reply::Count(keys));
         }
-        let stored = sources.iter().fold(0, |all, source| all | source.stored);
+        let stored = sources.iter().filter(|source| is_flush && source.stored != 0);
+        let written = stored.map(|Sources { partition, stored, events, .. }| {
+            let buckets = self.buckets.iter().enumerate();
+            let buckets = buckets.filter(|&(index, _)| stored & bucket_bit(index) != 0);
+            (*partition, buckets.map(|(_, &bucket)| bucket).collect(), events.clone())
+        });
+        let written = written.collect();
         let sources = sources.into_iter().map(|it| (it.partition.0.into(), it.nodes)).collect();
         let (buckets, collected) = (self.buckets, is_flush.then_some(collected));
-        let cut = Arc::new(Cut { id, snapshot, buckets, keys, stored, sources, collected });
+        let cut = Arc::new(Cut { id, snapshot, buckets, keys, written, sources, collected });
         let Purpose::List(mut request) = self.purpose else {
             let cursor = cx.cuts.keep(cut, Token(0), cx.now.mono);
             return cx.finish(self.origin, Reply::Count(cursor.0));

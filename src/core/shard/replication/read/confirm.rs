@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Completed, DurableExpiry};
+use super::{Completed, LogRead};
 use crate::api::collect::Moment;
 use crate::api::deadline::Deadline;
 use crate::api::{Collect, Fault, Request};
@@ -175,7 +175,7 @@ impl SharedReads {
                     deadline,
                     depends_on,
                     context: false,
-                    expiry: DurableExpiry::of(cx.view, &read.request),
+                    expiry: LogRead::for_expiry(cx.view, &read.request),
                     unsettled,
                     instant: read.instant,
                 }
@@ -306,7 +306,7 @@ fn show_local_copy(
     // If the command fails, its session must forget nothing because of this reply.
     let unsettled = request.session.as_ref().map(|it| it.seen.clone()).unwrap_or_default();
     let (context, instant) = (false, None);
-    let expiry = DurableExpiry::of(cx.view, request);
+    let expiry = LogRead::for_expiry(cx.view, request);
     Completed { origin, key, partition, deadline, depends_on, context, expiry, unsettled, instant }
         .reply(cx, object);
     true
@@ -354,4 +354,5 @@ fn settled<'a>(partitions: &'a Partitions, id: PartitionId, key: &Key) -> Option
         .able_to(Duty::ServeReads, id)
         .filter(|owned| !owned.doubt.concerns(owned, Some(key.token)))
         .filter(|owned| !holds::delays_read(owned, Keys::At(key.token)))
+        .filter(|owned| !owned.locks.has_flush(key.bucket))
 }

@@ -7,13 +7,14 @@
 //! shows the value.
 //!
 //! Each key costs this once, and the keys of one partition share an entry of its log.
+//!
+//! A value that a flush may have removed is left to the log in the same way (`protocol/ledger.rs`).
 
 use crate::api::deadline::Deadline;
 use crate::api::{Fault, Op, Page, Read, Reply, Request, Variation};
 use crate::causality::{Object, PartitionClock};
 use crate::hash::{Key, Token};
 use crate::limits::{PAGE_KEYS_MAX, WRITE_TIMEOUT_MS};
-use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::log_requests::{Continuation, build_job, submit};
 use crate::shard::calls::{Context, Event, Next, Operation};
@@ -22,16 +23,16 @@ use crate::shard::view::ShardView;
 use crate::shard::view::plan::makes_expiry_durable;
 use crate::time::Mono;
 
-/// Marks a request that may report only an expiry that is durable.
+/// Marks a request that leaves some values to the log.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DurableExpiry {
+pub(super) struct LogRead {
     is_timeout_chosen: bool,
 }
 
 /// The expired keys that a page of a scan has passed. It stays empty unless the scan is strict.
 #[derive(Debug, Default)]
 pub(super) struct ExpiredKeys {
-    expiry: Option<DurableExpiry>,
+    expiry: Option<LogRead>,
     keys: Vec<Key>,
 }
 
@@ -61,18 +62,24 @@ pub(super) fn has_expired(object: &Object, unix_ms: u64) -> bool {
     object.entries.iter().any(|entry| entry.is_expired(unix_ms))
 }
 
-impl DurableExpiry {
+impl LogRead {
     #[inline]
-    pub(super) fn of(view: &ShardView, request: &Request) -> Option<Self> {
+    pub(super) fn for_expiry(view: &ShardView, request: &Request) -> Option<Self> {
         if planted(Bug::ExpiryNotDurable) || planted(Bug::ExpiredShown) {
             return None;
         }
-        let reports_expiry = !matches!(
+        Self::of(request)
+            .filter(|_| view.layout().is_some_and(|it| makes_expiry_durable(it, request)))
+    }
+
+    /// `None` if the request shows no value to a client.
+    #[inline]
+    pub(super) fn of(request: &Request) -> Option<Self> {
+        let is_internal = matches!(
             request.variation,
             Some(Variation::BeforeWrite | Variation::WithExpired | Variation::Versions)
         );
-        (reports_expiry && makes_expiry_durable(view.layout()?, request))
-            .then_some(Self { is_timeout_chosen: request.is_timeout_chosen })
+        (!is_internal).then_some(Self { is_timeout_chosen: request.is_timeout_chosen })
     }
 
     /// Has the log answer a read. `seen` is what the reader's session must remember so far.
@@ -85,7 +92,6 @@ impl DurableExpiry {
         deadline: Deadline,
         seen: PartitionClock,
     ) {
-        sometimes!("a strict read had the log delete an expired value");
         let left_ms = self.extend(cx, deadline).left_ms(cx.now.mono);
         match build_job(cx, origin, Request::new(Op::Get { key: key.clone() })) {
             Ok((partition, job)) => {
@@ -109,7 +115,7 @@ impl ExpiredKeys {
     /// The scan of a transaction must not wait for the log, where its own locks may be in the way.
     pub(super) fn of(view: &ShardView, origin: Origin, request: &Request) -> Self {
         let is_of_client = matches!((origin, &request.op), (Origin::Client(_), Op::Scan(_)));
-        let expiry = DurableExpiry::of(view, request).filter(|_| is_of_client);
+        let expiry = LogRead::for_expiry(view, request).filter(|_| is_of_client);
         Self { expiry, keys: Vec::new() }
     }
 

@@ -50,7 +50,7 @@ use crate::shard::protocol::{Late, Message, Nack, Origin, ReadAnswer, Seq, Witne
 use crate::shard::replica::{Keys, Partition};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
 use crate::time::Mono;
-use expired::DurableExpiry;
+use expired::LogRead;
 
 /// Every replica sends payloads up to this many bytes in its first answer; only one sends larger
 /// ones.
@@ -67,7 +67,11 @@ pub(crate) struct ReadOp {
     consistency: Demand,
     /// Whether the client wants the context token.
     context: bool,
-    expiry: Option<DurableExpiry>,
+    expiry: Option<LogRead>,
+    /// Set if the read must not see half of a flush.
+    flush: Option<LogRead>,
+    /// Whether a replica that has answered knows of a flush of the key's bucket.
+    has_met_flush: bool,
     /// Whether the replicas may leave out the payloads.
     wants_outlines: bool,
     /// Replicas on which the result must be durable before the reply; 0 except at `strict`.
@@ -113,7 +117,7 @@ struct Completed<'k> {
     depends_on: Seq,
     /// Whether the client wants the context token.
     context: bool,
-    expiry: Option<DurableExpiry>,
+    expiry: Option<LogRead>,
     unsettled: PartitionClock,
     instant: Option<Moment>,
 }
@@ -171,13 +175,14 @@ fn begin_avoiding(
     let deadline = Deadline::after(cx.now.mono, request.left_ms);
     let (context, wants_context) = (request.context, request.context || pending_write.is_some());
     let full_up_to = outline::wanted_bytes(cx.view, request);
-    let expiry = DurableExpiry::of(cx.view, request);
+    let expiry = LogRead::for_expiry(cx.view, request);
     let owned = cx.partitions.owned(place.partition);
     let was_locked = owned.is_some_and(|owned| holds::delays_read(owned, Keys::At(key.token)));
+    let is_flushing = owned.is_some_and(|owned| owned.locks.has_flush(key.bucket));
     // Fast path: one answer is enough and this replica can give it.
     if needed == 1
         && owned.is_some()
-        && !(was_locked && quorum.awaits_intents())
+        && !((was_locked || is_flushing) && quorum.awaits_intents())
         && cx.view.serves(place.partition)
         && (durable_on == 0 || cx.view.joint_replicas(place.partition).is_none())
         && let Local::Answer(ReadAnswer::Object(object), depends_on) =
@@ -206,6 +211,8 @@ fn begin_avoiding(
         consistency: Demand::of_read(request),
         context,
         expiry,
+        flush: LogRead::of(request).filter(|_| pending_write.is_none() && quorum.awaits_intents()),
+        has_met_flush: false,
         durable_on,
         wants_outlines: full_up_to == OUTLINE_ONLY,
         replicas: Collector::new(order::for_read(cx, quorum, late), deadline),
@@ -237,7 +244,11 @@ impl Operation for ReadOp {
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
-            Event::Answer(by, Message::ReadReply { answer, witness, is_unconfirmed, .. }) => {
+            Event::Answer(
+                by,
+                Message::ReadReply { answer, witness, is_unconfirmed, is_flushing, .. },
+            ) => {
+                self.has_met_flush |= is_flushing;
                 self.note_unconfirmed(&answer, is_unconfirmed);
                 self.on_answer(cx, by, answer, witness)
             }
@@ -409,6 +420,7 @@ impl ReadOp {
             match serve::read_for_quorum(cx, partition, &self.key, full_up_to) {
                 Local::Answer(answer, depends_on) => {
                     self.note_unconfirmed(&answer, serve::is_unconfirmed(cx, partition, &answer));
+                    self.has_met_flush |= serve::is_flushing(cx, partition, &self.key);
                     self.replicas[request_index].state = answer.into();
                     let (witness, clocks_at) =
                         serve::session_clocks(cx, partition, &self.key, self.session.as_deref());
@@ -611,6 +623,11 @@ impl ReadOp {
     fn show(self, cx: &mut Context<'_>, object: Object) -> Next<Self> {
         let Self { origin, ref key, ref place, depends_on, context, expiry, unsettled, .. } = self;
         let deadline = self.replicas.deadline();
+        if let Some(log) = self.flush.filter(|_| self.has_met_flush && !object.entries.is_empty()) {
+            sometimes!("a read met a flush, and was passed to the log");
+            log.read(cx, origin, key, deadline, unsettled);
+            return None;
+        }
         let (partition, instant) = (place.partition, None);
         let completed = Completed {
             origin,
@@ -679,6 +696,7 @@ impl<'k> Completed<'k> {
         let Self { origin, key, partition, deadline, depends_on, context, unsettled, .. } = self;
         if let Some(expiry) = self.expiry.filter(|_| expired::has_expired(&object, cx.now.unix_ms))
         {
+            sometimes!("a strict read had the log delete an expired value");
             return expiry.read(cx, origin, key, deadline, unsettled);
         }
         let observation =

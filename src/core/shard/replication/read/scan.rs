@@ -36,7 +36,7 @@ use crate::api::deadline::Deadline;
 use crate::api::shown::shown;
 use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan, Variation};
 use crate::causality::{Entry, Object, VersionVector, reconcile};
-use crate::hash::{BucketId, Key, Token};
+use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{
     PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX, READ_TIMEOUT_MS, SCAN_TIMEOUT_MS,
 };
@@ -72,6 +72,7 @@ pub(crate) struct ScanOp {
     /// The cluster tag that cursors carry.
     cluster_tag: u64,
     conflicts: bool,
+    is_for_flush: bool,
     cut: Option<Arc<Cut>>,
     variation: Option<Variation>,
     /// Whether the reply has the siblings of each key, although `scan` may ask for no payloads.
@@ -219,6 +220,20 @@ impl ScanOp {
         Ok(())
     }
 
+    /// Starts a page of one partition, which does not wait for the flush that asks for it.
+    pub(crate) fn begin_for_flush(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        request: Request,
+        partition: PartitionId,
+    ) -> Result<(), Fault> {
+        let number = u32::from(partition.0);
+        let mut operation = Self::new(cx, origin, request, Some(number..number + 1))?;
+        operation.is_for_flush = true;
+        cx.start(operation.id, operation, Self::advance);
+        Ok(())
+    }
+
     fn new(
         cx: &mut Context<'_>,
         origin: Origin,
@@ -261,6 +276,7 @@ impl ScanOp {
             origin,
             cluster_tag,
             conflicts,
+            is_for_flush: false,
             cut: None,
             variation: request.variation.filter(|_| !conflicts),
             consistency,
@@ -428,6 +444,7 @@ impl ScanOp {
             of: match &self.cut {
                 Some(cut) => PageOf::Snapshot(cut.snapshot),
                 None if self.conflicts => PageOf::Conflicts,
+                None if self.is_for_flush => PageOf::Flush,
                 None => PageOf::Bucket,
             },
             left_ms: self.deadline.left_ms_ceil(cx.now.mono),
@@ -523,7 +540,7 @@ impl ScanOp {
                 }
             }
         };
-        if let Some(cut) = self.cut.take().filter(|cut| cut.collected.is_none()) {
+        if let Some(cut) = self.cut.take() {
             if let Reply::Page(page) = &mut reply
                 && page.next != DONE
             {

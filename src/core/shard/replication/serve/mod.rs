@@ -287,7 +287,8 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
             }
             let (witness, clocks_at) = session_clocks(cx, partition, key, session.as_deref());
             let is_unconfirmed = is_unconfirmed(cx, partition, &answer);
-            let message = Message::ReadReply { call, answer, witness, is_unconfirmed };
+            let is_flushing = is_flushing(cx, partition, key);
+            let message = Message::ReadReply { call, answer, witness, is_unconfirmed, is_flushing };
             cx.send(depends_on.max(clocks_at), from, message);
         }
         Local::Blocked => cx.park(key.token, Waiting::Peer { from, message }),
@@ -307,6 +308,11 @@ pub(crate) fn must_await_acceptance(
         cx.queues.await_acceptance(token);
     }
     is_hidden
+}
+
+#[inline]
+pub(crate) fn is_flushing(cx: &Context<'_>, partition: PartitionId, key: &Key) -> bool {
+    cx.partitions.owned(partition).is_some_and(|owned| owned.locks.has_flush(key.bucket))
 }
 
 /// Whether the winner of a local answer is an own write that no peer may have accepted.

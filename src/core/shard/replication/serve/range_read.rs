@@ -421,7 +421,7 @@ impl Filter {
 
     /// Whether the page is for a scan that shows no values.
     fn lists_names(&self) -> bool {
-        matches!(self.of, PageOf::Bucket | PageOf::Snapshot(_)) && !self.scan.values
+        matches!(self.of, PageOf::Bucket | PageOf::Snapshot(_) | PageOf::Flush) && !self.scan.values
     }
 
     /// Whether the page is for a replica comparison.

@@ -53,7 +53,9 @@ pub(crate) fn on_message(
             Subject::Bucket(_) | Subject::Records => Finding::Empty,
             Subject::Cutoff => Finding::Cutoff(Box::new(cutoff(cx, owned, time))),
             Subject::Cut(ref collect) => {
-                Finding::Contents(cut::replica::contents(cx, owned, tokens, collect, &expired))
+                let contents = cut::replica::contents(cx, owned, tokens, collect, &expired);
+                let has_clock = collect.wants_clocks && contents.stored != 0;
+                Finding::Contents(contents, has_clock.then(|| Box::new(owned.clock().clone())))
             }
             Subject::Clocks => {
                 let equal_ms = anti_entropy.equal_ms(cx.view, partition);

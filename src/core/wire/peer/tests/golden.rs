@@ -269,7 +269,13 @@ fn value_path() -> Vec<(&'static str, Frame)> {
         ("read", Frame::Shard(fixed_read(key, None))),
         (
             "read_reply",
-            Frame::Shard(Message::ReadReply { call, answer, witness: None, is_unconfirmed: false }),
+            Frame::Shard(Message::ReadReply {
+                call,
+                answer,
+                witness: None,
+                is_unconfirmed: false,
+                is_flushing: false,
+            }),
         ),
         ("count", Frame::Shard(Message::Count { call, partition, bucket: BucketId(0) })),
         ("hint", Frame::Shard(Message::Hint { call, partition, left_ms, target, item: kept })),
@@ -297,7 +303,7 @@ fn sessions() -> Vec<(&'static str, Frame)> {
         ("read_in_session", fixed_read(key, Some(Box::new(seen)))),
         (
             "read_reply_in_session",
-            Message::ReadReply { call, answer, witness, is_unconfirmed: true },
+            Message::ReadReply { call, answer, witness, is_unconfirmed: true, is_flushing: false },
         ),
     ];
     messages.map(|(name, message)| (name, Frame::Shard(message))).to_vec()

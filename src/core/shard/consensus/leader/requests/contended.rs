@@ -132,7 +132,8 @@ impl Requests {
         let (task, intents) = (&waiter.job.task, &self.intents);
         if let Some(step) = task.step() {
             let Some(holder) = holder_of(step) else { return false };
-            return tokens(task).any(|token| intents.must_yield(token, step.id.age, holder));
+            return tokens(task).any(|token| intents.must_yield(token, step.id.age, holder))
+                || intents.undecided_flush(task.keys()).is_some();
         }
         if let Some(Command::Transaction(transaction)) = task.command()
             && transaction.needs_listing
@@ -149,7 +150,7 @@ impl Requests {
         // The collector skips locked keys, and a snapshot may name one only to find the partition.
         let passes = matches!(task, Task::Sweep(_))
             || matches!(task.command(), Some(Command::Snapshot(asked)) if asked.ignores_value());
-        !passes && tokens(task).any(is_taken)
+        !passes && (tokens(task).any(is_taken) || intents.undecided_flush(task.keys()).is_some())
     }
 
     fn age_of(&self, waiter: &Waiter) -> Option<Arrival> {
@@ -176,6 +177,7 @@ fn interim_answer(env: &Env<'_, '_>, intents: &Intents, waiter: &Waiter) -> Opti
     if task.step().is_some() {
         (is_due || is_late).then(|| {
             let intent = tokens(task).filter_map(|token| intents.lock_holder(token)).min();
+            let intent = intent.or_else(|| intents.undecided_flush(task.keys()));
             Done::Reply(Box::new(StepReply::Queued(intent).into_reply()))
         })
     } else if is_late || is_due && may_span {

@@ -168,9 +168,7 @@ impl<'a> Evaluation<'a> {
         corrupt: &BTreeSet<Key>,
         Requests { blocked, intents, .. }: &mut Requests,
     ) -> Result<Option<Reply>, Fault> {
-        if let Some(ids) = &mut self.workspace.round {
-            ids.begin_command(job.task.keys());
-        }
+        self.begin_request(env, job, intents, blocked);
         let listing = self.listing.take();
         if let Some(reply) = self.known_reply(env, caller.node, job, corrupt, blocked)? {
             return Ok(Some(reply));
@@ -242,6 +240,28 @@ impl<'a> Evaluation<'a> {
         Ok(Some(reply))
     }
 
+    /// Also deletes what a committed flush has removed from the keys of the request.
+    #[inline]
+    fn begin_request(
+        &mut self,
+        env: &Env<'_, '_>,
+        Job { task, previous, .. }: &Job,
+        intents: &Intents,
+        blocked: &mut BlockedClients,
+    ) {
+        if let Some(ids) = &mut self.workspace.round {
+            ids.begin_command(task.keys());
+        }
+        for flush in intents.committed_flushes() {
+            let has_values = task.command().is_none_or(|it| !commands::is_blind(it, *previous))
+                && task.step().is_none_or(Step::reads_values);
+            for key in task.keys() {
+                commands::delete_flushed(&mut self.workspace, key, flush, has_values);
+            }
+            self.wake_for_writes(env, task.keys(), blocked);
+        }
+    }
+
     /// Runs a step of a transaction across partitions.
     #[inline(never)]
     fn run_step(
@@ -252,7 +272,7 @@ impl<'a> Evaluation<'a> {
         (coordinator, is_repeated): (NodeId, bool),
         (corrupt, intents, blocked): (&BTreeSet<Key>, &mut Intents, &mut BlockedClients),
     ) -> Result<Option<Reply>, Fault> {
-        let Self { workspace, results, seen, .. } = self;
+        let Self { workspace, results, seen, unsettled, .. } = self;
         let before = workspace.last();
         let run = StepRun {
             env,
@@ -261,6 +281,7 @@ impl<'a> Evaluation<'a> {
             results,
             pages,
             seen,
+            unsettled,
             corrupt,
             coordinator,
             is_repeated,
@@ -393,7 +414,7 @@ impl<'a> Evaluation<'a> {
         let read_late = &mut |key: &Key| {
             let may_read = key.token.partition(quorums.partitions) == partition
                 && self.late_bytes <= Some(LOG_SLOT_BYTES)
-                && (intents.is_idle() || !intents.is_taken(key.token))
+                && (intents.is_idle() || !intents.is_taken(key.token) && !intents.has_flush(key))
                 && blocked.takers(key.token).next().is_none();
             if planted(Bug::ScriptKeyNotRead) && may_read {
                 return Some(Object::default());

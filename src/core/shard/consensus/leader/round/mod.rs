@@ -27,6 +27,7 @@ use crate::marks::sometimes;
 use crate::shard::consensus::commands::{self, RoundIds};
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Done, EntryId, GuardId, Job, Task};
+use crate::shard::protocol::steps::Step;
 pub(super) use evaluation::Evaluation;
 pub(super) use local_read::{LocalRead, ReadStop};
 pub(super) use majority_read::{MajorityRead, Snapshot};
@@ -158,7 +159,10 @@ impl Round {
                 commands::needs_values(command, *previous)
                     || !env.quorums.has_primary && !commands::is_blind(command, *previous)
             });
-            wants_values || matches!(task, Task::Sweep(_) | Task::Step(_)) || env.has_snapshots()
+            wants_values
+                || matches!(task, Task::Sweep(_))
+                || task.step().is_some_and(Step::reads_values)
+                || env.has_snapshots()
         };
         let wanted = (!waiters.iter().all(needs_values)).then(|| {
             let mut keys = BTreeSet::new();

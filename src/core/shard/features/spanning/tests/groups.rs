@@ -48,6 +48,14 @@ fn each_member_has_its_own_watch() {
 }
 
 #[test]
+fn a_delete_of_an_absent_key_fails_no_watch() {
+    let world = &mut cluster(16, 200);
+    let delete = Command::DeleteMany { keys: ["a", "c"].map(Key::plain).to_vec() };
+    let requests = [Request::new(Op::Conditional(Box::new(delete))), if_absent("c", FIRST)];
+    assert_eq!(value(&in_line(world, requests)[1]), numbers([1, 2]));
+}
+
+#[test]
 fn a_key_that_came_and_went_in_one_line_fails_only_its_watcher() {
     let world = &mut cluster(16, 200);
     in_line(world, ["INCR a | INCR c", "INCR a | DEL c"].map(multi));
