@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::harness::world::World;
+use super::harness::world::{World, node_id};
 use super::redis::{cluster, pass};
 use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{Command, Op, Request};
+use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::redis::pubsub::{Change, Subscriber, Topic};
 use crate::shard::protocol::Ticket;
 
@@ -27,6 +27,10 @@ fn publish(world: &mut World, node: usize, shard: usize, message: &str) -> Ticke
     let notice = Notice::Publish { channel: "news".into(), message: message.to_owned().into() };
     let command = Command::Broadcast(Broadcast::new(Scope::Cluster, vec![notice]));
     world.ask(node, shard, Request::new(Op::Conditional(Box::new(command))))
+}
+
+fn is_unknown(reply: &Reply) -> bool {
+    matches!(reply, Reply::Fault(Fault::OutcomeUnknown { .. }))
 }
 
 /// The new messages at the first shard of a node, and whether its subscriber was disconnected.
@@ -67,8 +71,10 @@ fn publishing_goes_on_without_a_silent_sequencer_or_one_that_misses_a_node() {
         }
         let tickets = ["a", "b"].map(|message| publish(&mut world, 1, 1, message));
         pass(&mut world, 1_900);
-        let count = if is_silent { 4 } else { 6 };
-        assert_eq!(tickets.map(|ticket| world.replies[&ticket].sums()), [[count], [count]]);
+        let [first, second] = tickets.map(|ticket| &world.replies[&ticket]);
+        // A sequencer that is only slow could still broadcast the first message after later ones.
+        assert!(if is_silent { is_unknown(first) } else { first.sums() == [6] });
+        assert_eq!(second.sums(), [if is_silent { 4 } else { 6 }]);
         assert_eq!(heard(&mut world, 2), (vec!["a".into(), "b".into()], false));
     }
 }
@@ -82,8 +88,25 @@ fn a_batch_that_a_second_sequencer_repeats_disconnects_instead_of_arriving_twice
     }
     world.cut.insert((0, 1));
     pass(&mut world, 1_900);
-    assert_eq!(world.replies[&ticket].sums().len(), 1);
+    assert!(is_unknown(&world.replies[&ticket]));
     assert_eq!(heard(&mut world, 2), (Vec::new(), true));
+}
+
+#[test]
+fn a_sequencer_ignores_the_duplicate_of_a_batch() {
+    let mut world = subscribed();
+    world.withheld = Some(Vec::new());
+    let ticket = publish(&mut world, 1, 0, "a");
+    pass(&mut world, 5);
+    for (from, to, message) in world.withheld.take().unwrap() {
+        world.transmit(from, node_id(to), message.clone());
+        if to == 0 {
+            world.transmit(from, node_id(to), message);
+        }
+    }
+    pass(&mut world, 5);
+    assert_eq!(world.replies[&ticket].sums(), [6]);
+    assert_eq!(heard(&mut world, 2), (vec!["a".into()], false));
 }
 
 #[test]

@@ -11,6 +11,9 @@
 //! and a batch may be broadcast twice. Invariant: a subscriber gets batches only in the order of
 //! their timestamps, and none twice. Any other batch makes a shard disconnect its subscribers.
 //!
+//! A silent sequencer may still stamp its copy, after messages that were published later. A node
+//! that the other copy did not reach cannot notice that. So the outcome of such a batch is unknown.
+//!
 //! A shard also disconnects them when it loses contact with a node that has published, which may
 //! have committed a transaction whose messages never left it.
 
@@ -54,10 +57,15 @@ pub(super) struct Sequencing {
     /// The timestamp and the sequencer of the last batch that has arrived.
     delivered: Option<(u64, NodeId)>,
     /// The process and the number of the last batch from each publishing shard.
-    received: BTreeMap<(NodeId, u16), (u64, u64)>,
+    received: LastBatches,
+    /// The same of the batches that this shard has stamped.
+    stamped: LastBatches,
     /// The nodes that have published, and have been reachable since.
     publishers: BTreeSet<NodeId>,
 }
+
+#[derive(Debug, Default)]
+struct LastBatches(BTreeMap<(NodeId, u16), (u64, u64)>);
 
 /// A request with messages.
 #[derive(Debug)]
@@ -77,6 +85,8 @@ struct BatchOp {
     publishers: Vec<Publisher>,
     /// The sequencers that were asked, the current one last.
     asked: Vec<NodeId>,
+    /// Whether one of the earlier ones has not answered.
+    is_in_doubt: bool,
     overdue_at: Mono,
     next_poll: Mono,
 }
@@ -114,7 +124,7 @@ impl Redis {
         Ok(())
     }
 
-    /// Stamps and broadcasts a batch, as its sequencer.
+    /// Stamps and broadcasts a batch, as its sequencer. A duplicate gets no answer of its own.
     pub(crate) fn sequence(
         &mut self,
         cx: &mut Context<'_>,
@@ -131,6 +141,9 @@ impl Redis {
         if header.node != me && !audience.iter().all(|&node| node == me || cx.view.reaches(node)) {
             return Err(cx.view.fault_of(Nack::NotOwner));
         }
+        if !self.sequencing.stamped.insert(header) {
+            return Ok(());
+        }
         let highest_us = &mut self.sequencing.highest_us;
         *highest_us = highest_us.saturating_add(1).max(cx.now.unix_ms.saturating_mul(1_000));
         header.stamp = Some((*highest_us, me));
@@ -141,11 +154,7 @@ impl Redis {
     pub(super) fn on_batch(&mut self, header: &BatchHeader) {
         let Some(stamp @ (stamp_us, sequencer)) = header.stamp else { return };
         let own = &mut self.sequencing;
-        let last = own.received.entry((header.node, header.shard)).or_default();
-        let is_repeated = last.0 == header.process && last.1 >= header.number;
-        if !is_repeated {
-            *last = (header.process, header.number);
-        }
+        let is_repeated = !own.received.insert(header);
         own.highest_us = own.highest_us.max(stamp_us);
         own.publishers.extend([header.node, sequencer]);
         if own.delivered.replace(stamp) >= Some(stamp) || is_repeated {
@@ -166,7 +175,21 @@ impl Redis {
             self.subscriptions.disconnect_all();
         }
         let Some(view) = cx.view.get() else { return };
-        own.received.retain(|(node, _), _| *node == view.me || view.members.contains_key(node));
+        for LastBatches(batches) in [&mut own.received, &mut own.stamped] {
+            batches.retain(|(node, _), _| *node == view.me || view.members.contains_key(node));
+        }
+    }
+}
+
+impl LastBatches {
+    /// Returns `false` if this batch or a later one of its publisher is known.
+    fn insert(&mut self, header: &BatchHeader) -> bool {
+        let last = self.0.entry((header.node, header.shard)).or_default();
+        let is_new = last.0 != header.process || last.1 < header.number;
+        if is_new {
+            *last = (header.process, header.number);
+        }
+        is_new
     }
 }
 
@@ -201,8 +224,16 @@ impl BatchOp {
             stamp: None,
         };
         let (id, now) = (cx.operations.open(), cx.now.mono);
-        let (asked, next_poll) = (Vec::new(), now.plus_ms(POLL_MS));
-        let mut batch = Self { id, header, notices, publishers, asked, overdue_at: now, next_poll };
+        let mut batch = Self {
+            id,
+            header,
+            notices,
+            publishers,
+            asked: Vec::new(),
+            is_in_doubt: false,
+            overdue_at: now,
+            next_poll: now.plus_ms(POLL_MS),
+        };
         batch.ask_next(cx, own);
         cx.wait(id, Some(Box::new(batch)));
     }
@@ -256,13 +287,16 @@ impl Operation for BatchOp {
         let (own, now) = (&mut redis.sequencing, cx.now.mono);
         let sequencer = *self.asked.last().expect("a batch is sent when it begins");
         let is_own = sequencer == self.header.node;
+        let mut is_refused = false;
         let has_failed = match event {
             Event::Answer(by, Message::ForwardReply { reply, .. })
                 if by.request_index + 1 == self.asked.len() =>
             {
                 if let Reply::Answers(answers) = *reply {
-                    return self.finish(cx, own, &answers);
+                    let answers = if self.is_in_doubt { &[] } else { &answers[..] };
+                    return self.finish(cx, own, answers);
                 }
+                is_refused = true;
                 true
             }
             Event::Timer if self.overdue_at <= now => {
@@ -277,6 +311,7 @@ impl Operation for BatchOp {
             return self.finish(cx, own, &[]);
         }
         if has_failed {
+            self.is_in_doubt |= !is_refused;
             self.ask_next(cx, own);
         }
         let is_late = |publisher: &Publisher| publisher.deadline.is_within(now, POLL_MS);
@@ -299,7 +334,7 @@ impl Publisher {
     fn answer(&mut self, cx: &mut Context<'_>, answers: Option<&[Answer]>) {
         let Some(origin) = self.origin.take() else { return };
         let Some(answers) = answers else {
-            let detail = String::from("the message was not delivered in time");
+            let detail = String::from("the delivery of the message was not confirmed in time");
             return cx.fail(origin, Fault::OutcomeUnknown { request_id: RequestId(0), detail });
         };
         cx.answer(origin, Seq(0), Reply::Answers(answers.to_vec()));
