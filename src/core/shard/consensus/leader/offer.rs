@@ -9,8 +9,8 @@
 //! requests run again with a majority read.
 //!
 //! After a disagreement, all requests of the partition read a majority for 200 ms. A leader also
-//! reads first during a ring change or a backup, when a replica is short of space, and at the
-//! levels `all`, `local` and `each`.
+//! reads first during a ring change or a backup, when a replica is short of space or must catch up
+//! to vote, and at the levels `all`, `local` and `each`.
 
 use std::sync::Arc;
 

@@ -191,6 +191,7 @@ impl Leader {
             RoundState::Ready(round, Check::Unneeded)
         } else if !is_under_lock
             && self.offer_policy.allows(env, &self.proposer.term, &round.waiters)
+            && !self.proposer.lacks_voters(env)
         {
             round.needs_guard = guard::may_uncover_loser(env, &round);
             RoundState::Ready(round, Check::Offer)

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::api::{Command, Consistency, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext};
+use crate::api::{
+    Command, Consistency, Expiry, Item, OnlyIf, Op, Outcome, Reply, Request, WriteContext,
+};
 use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{Key, PartitionId};
 use crate::limits::EXPIRED_KEPT_MS;
@@ -228,4 +230,25 @@ fn the_answer_to_the_pre_read_of_a_delete_names_the_round_of_its_value() {
         panic!("{:?}", out.messages);
     };
     assert_eq!((object.entries[0].round(), object.entries[0].payload.len()), (Some(round), 0));
+}
+
+#[test]
+fn a_write_that_needs_the_vote_of_a_lagging_replica_is_refused_instead_of_left_open() {
+    let mut world = world(1, 1);
+    let [leader, current, lagging] = world.place(&counter()).1[..] else { unreachable!() };
+    cut(&mut world, |node| usize::from(node == lagging));
+    for _ in 0..3 {
+        assert!(world.call(leader, increment()).has_written());
+    }
+    world.loses_syncs = true;
+    world.cut.clear();
+    cut(&mut world, |node| usize::from(node == current));
+    world.publish();
+    let ticket = world.ask(leader, 0, increment());
+    pass(&mut world, 3_000);
+    let Reply::Fault(fault) = &world.replies[&ticket] else { panic!("it has no majority") };
+    assert_eq!(fault.outcome(), Outcome::Refused);
+    world.loses_syncs = false;
+    pass(&mut world, 3_000);
+    assert!(world.call(leader, increment()).has_written());
 }

@@ -339,6 +339,17 @@ impl Proposer {
         if let Stage::Leading(entry, _) = &self.stage { Some(entry) } else { None }
     }
 
+    /// Whether the next entry could be decided only after a replica has caught up. Until then a
+    /// write is not proposed, so that it is refused if its time runs out, and not left unknown.
+    pub(super) fn lacks_voters(&self, env: &Env<'_, '_>) -> bool {
+        let Some(entry) = self.newest_entry() else { return false };
+        !env.quorums.is_quorum(self.term.ballot, |node| {
+            let member = self.term.member(node);
+            let is_current = member.has_accepted(entry) || member.applied >= entry.head.last.seq;
+            node == env.me || is_current && env.cx.view.reaches(node)
+        })
+    }
+
     /// The newest entry, if it is in the `wanted` phase.
     pub(super) fn entry_in(&self, wanted: Phase) -> Option<&Arc<LogEntry>> {
         let Stage::Leading(entry, phase) = &self.stage else { return None };

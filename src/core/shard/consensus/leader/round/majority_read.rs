@@ -63,7 +63,8 @@ pub(crate) struct MajorityRead {
     included: Option<NodeId>,
     answers: BTreeMap<NodeId, Vec<Object>>,
     /// How far a replica must have applied the log for its answer to count. A replica that lacks
-    /// the lock of a prepare could still acknowledge a plain write after it has answered.
+    /// the lock of a prepare could still acknowledge a plain write after it has answered. A write
+    /// also waits here for the replicas whose votes it needs.
     applied_min: u64,
 }
 
@@ -108,7 +109,10 @@ impl MajorityRead {
         }
         let mut steps = round.waiters.iter().filter_map(|waiter| waiter.job.task.step());
         let has_prepare = steps.any(|step| matches!(step.action, Action::Prepare { .. }));
-        let newest = proposer.newest_entry().filter(|_| has_prepare || is_under_lock);
+        let has_write = round.waiters.iter().any(|waiter| waiter.job.task.is_write());
+        let needs_catch_up =
+            has_prepare || is_under_lock || has_write && proposer.lacks_voters(env);
+        let newest = proposer.newest_entry().filter(|_| needs_catch_up);
         let applied_min = newest.map_or(0, |entry| entry.head.last.seq);
         Self {
             applied_min,
