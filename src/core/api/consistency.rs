@@ -19,7 +19,8 @@
 //! * **A change of expiry revives nothing.** If another site has deleted or replaced the value, a
 //!   concurrent `EXPIRE` or `PERSIST` is dropped with it, except at level `one`. If the value has
 //!   only expired there, it is back after the cut. So expired values are hidden, but not purged,
-//!   while any site lacks a reachable majority.
+//!   while any site lacks a reachable majority. But an expiry that a strict read or event has
+//!   reported is final, and acts as a delete.
 //! * **A `SET` in a `MULTI` ranks like any `SET`**, unless the transaction has read or watched the
 //!   key.
 //!

@@ -178,7 +178,12 @@ impl Case {
             world.run_until(world.env.now_us + attempt as u64 * PAUSE_US);
             self.run(world, to, 3)
         });
-        if reply != Some(Reply::Text(self.part(4).to_owned())) {
+        // A key stays away once the log has announced its expiry, which it does for subscribers.
+        let may_be_announced = world.env.options.subscribers > 0
+            && self.bucket != BUCKET
+            && EXTENDED.contains(&self.text);
+        let is_gone = may_be_announced && reply == Some(Reply::Null);
+        if !is_gone && reply != Some(Reply::Text(self.part(4).to_owned())) {
             let Self { bucket, key, text } = self;
             world.truth.violate(MERGED, format!("{key} in {bucket} is {reply:?} after: {text}"));
         }
