@@ -290,7 +290,7 @@ pub(crate) const STARTED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 pub(crate) const LIGHT_COMMANDS_MAX: u64 = 8;
 /// How long a client may wait for its turn under overload, in milliseconds, unless it has chosen a
 /// timeout. Its next command is then refused with `overloaded`.
-pub(crate) const START_WAIT_MS_MAX: u32 = 10_000;
+pub const START_WAIT_MS_MAX: u32 = 10_000;
 /// Most pipelined commands that share one commit.
 pub(crate) const RUN_COMMANDS_MAX: usize = 128;
 /// Most bytes of those commands, and of their replies.
@@ -537,10 +537,10 @@ pub(crate) const GROUP_MEMBERS_MAX: usize = 256;
 pub(crate) const GROUP_KEYS_MAX: usize = 4_096;
 /// How long a transaction across partitions may wait in a line that moves, in milliseconds, unless
 /// its client chose a timeout.
-pub(crate) const SPANNING_QUEUE_MS_MAX: u64 = 120_000;
+pub const SPANNING_QUEUE_MS_MAX: u64 = 120_000;
 /// How long it may wait for one other transaction, or try in vain, in milliseconds. A large one
 /// gets up to 150 seconds more.
-pub(crate) const SPANNING_TIMEOUT_MS: u64 = 10_000;
+pub const SPANNING_TIMEOUT_MS: u64 = 10_000;
 /// Bytes of keys, values and pages that a transaction across partitions may read. The collections
 /// that it moves to another partition may have [`TRANSACTION_BYTES_MAX`].
 pub(crate) const SPANNING_READ_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;

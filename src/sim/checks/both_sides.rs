@@ -59,7 +59,10 @@ pub(super) fn check_side(world: &mut World, side: &[Place]) {
         requests.insert(0, Request::Delete { key: key.clone(), context: Context::Absent });
         requests.push(probe(&world.truth, key));
     }
-    let is_held = |key| liveness::intact_replicas(&world.truth, &world.hosts, side, key).0 > 0;
+    let is_held = |key| {
+        liveness::intact_replicas(&world.truth, &world.hosts, side, world.truth.partition(key)).0
+            > 0
+    };
     let requests =
         requests.iter().filter(|it| it.keys().into_iter().all(is_held)).cloned().collect();
     world.env.books.check("V6");

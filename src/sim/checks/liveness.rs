@@ -1,11 +1,14 @@
 //! Liveness oracle, the second phase of a run. A subset of the nodes (the core) is healed while the
 //! rest stay down, and must serve every key for which it has a quorum. Safety alone could be met by
 //! never answering.
+//!
+//! Two-phase commit blocks: a key stays locked while the partition that decides its transaction has
+//! no majority. Such a key needs a quorum there too.
 
 use std::collections::BTreeMap;
 
 use peerage_core::api::Consistency;
-use peerage_core::hash::Key;
+use peerage_core::hash::{Key, PartitionId};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
@@ -76,7 +79,8 @@ fn excuse_lost_vote(world: &mut World, core: &[Place], key: &Key, stopped_us: u6
     let voters: Vec<Place> =
         core.iter().copied().filter(|&it| loss_of_vote(it).is_none()).collect();
     let cause = core.iter().find_map(|&place| loss_of_vote(place));
-    let cause = cause.filter(|_| voters.is_empty() || !holds_majority(truth, hosts, &voters, key));
+    let cause =
+        cause.filter(|_| voters.is_empty() || !holds_majorities(truth, hosts, &voters, key));
     world.env.books.excuse(NO_VOTE, key, cause)
 }
 
@@ -138,7 +142,7 @@ fn questions(truth: &GroundTruth, hosts: &Hosts, core: &[Place]) -> Vec<Request>
     let writes = (0..PROBES).map(|number| probe(truth, Key::plain(format!("probe{number}"))));
     let writes = writes.chain(ordered_probes(truth));
     let is_held = |request: &Request| {
-        request.keys().into_iter().all(|key| holds_majority(truth, hosts, core, key))
+        request.keys().into_iter().all(|key| holds_majorities(truth, hosts, core, key))
     };
     reads.chain(writes).filter(is_held).collect()
 }
@@ -152,22 +156,28 @@ fn ordered_probes(truth: &GroundTruth) -> impl Iterator<Item = Request> {
     truth.ordered.keys.iter().filter(|key| !key.bytes.contains(&b'{')).map(probe)
 }
 
-/// Whether the core contains a majority of a key's replica set, not counting replicas that still
-/// lack lost data.
-fn holds_majority(truth: &GroundTruth, hosts: &Hosts, core: &[Place], key: &Key) -> bool {
-    let (intact, replicas) = intact_replicas(truth, hosts, core, key);
-    intact > replicas / 2
+/// Whether the core contains a majority of a key's partition, and of the home of any transaction
+/// that has locked the key. Replicas that still lack lost data do not count.
+fn holds_majorities(truth: &GroundTruth, hosts: &Hosts, core: &[Place], key: &Key) -> bool {
+    let partition = truth.partition(key);
+    let processes = core.iter().filter_map(|&place| hosts[place].process.as_ref());
+    let shards = processes.flat_map(Process::running_shards);
+    let homes = shards.flat_map(|shard| shard.homes_of_locks(partition, key.token));
+    homes.chain([partition]).all(|partition| {
+        let (intact, replicas) = intact_replicas(truth, hosts, core, partition);
+        intact > replicas / 2
+    })
 }
 
-/// How many replicas of a key are in the core and are whole, and how many there are.
+/// How many replicas of a partition are in the core and are whole, and how many there are.
 pub(super) fn intact_replicas(
     truth: &GroundTruth,
     hosts: &Hosts,
     core: &[Place],
-    key: &Key,
+    partition: PartitionId,
 ) -> (usize, usize) {
     let Some(layout) = hosts[core[0]].layout() else { return (0, 0) };
-    let replica_set = layout.replica_set(truth.partition(key));
+    let replica_set = layout.replica_set(partition);
     let counts = |place: &&Place| {
         let host = &hosts[**place];
         let is_whole = !host.is_rebuilding() && !truth.is_damaged(**place);

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use peerage_core::api::Consistency;
 use peerage_core::hash::{Key, PartitionId};
+use peerage_core::limits::SPANNING_QUEUE_MS_MAX;
 use rand::RngExt as _;
 use serde::Deserialize;
 
@@ -25,7 +26,7 @@ use super::retries::{
 use super::scans::{Query, Replica};
 use super::search::{Found, Searcher};
 use super::sessions::Session;
-use crate::machines::{Env, SimEvent};
+use crate::machines::{Env, Process, SimEvent};
 use crate::oracle::late_replies::{LATE, SITE_IS_LIVE};
 use crate::oracle::{Acks, Claim, Fate, Reach, Read, Seen, WriteId, durable_output, quorums};
 use crate::scenario::faults::{ClientFault, Fault};
@@ -555,6 +556,10 @@ impl Client {
 
     /// Handles a client timeout, which is a violation unless the node died or was paused meanwhile.
     pub(crate) fn on_timeout(&mut self, io: &mut Io<'_>, operation: u64) {
+        if self.waits_in_line(io, operation) {
+            let timeout = SimEvent::Timeout { client: self.index, operation };
+            return io.env.schedule(CLIENT_TIMEOUT_US, timeout);
+        }
         let Some(pending) = self.pending.take_if(|it| it.number == operation) else { return };
         self.on_no_reply(io, &pending);
         if let Some(place) = io.node(self.index)
@@ -569,6 +574,20 @@ impl Client {
         }
         io.hang_up(self.index);
         self.end_attempt(io, pending.fate_without_reply());
+    }
+
+    /// Whether a batch is still running as a transaction, and within the time that a line for its
+    /// keys may take.
+    fn waits_in_line(&self, io: &Io<'_>, operation: u64) -> bool {
+        let Some(pending) = self.pending.as_ref().filter(|it| it.number == operation) else {
+            return false;
+        };
+        let process = io.node(self.index).and_then(|place| io.hosts[place].process.as_ref());
+        let mut shards = process.into_iter().flat_map(Process::running_shards);
+        matches!(pending.kind, Kind::Bulk { .. } | Kind::Resend(_))
+            && !pending.is_truncated
+            && io.env.now_us - pending.began_us < SPANNING_QUEUE_MS_MAX * 1_000 + BATCH_TIMEOUT_US
+            && shards.any(|shard| shard.runs_transaction_on(&pending.kind.key()))
     }
 
     /// Handles the death of the connected process.

@@ -3,7 +3,8 @@
 use super::Shard;
 use crate::api::flush::FlushStatus;
 use crate::causality::NodeId;
-use crate::hash::{BucketId, PartitionId, Token};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::shard::features::SpanningOp;
 use crate::shard::protocol::Output;
 use crate::shard::protocol::owners::Owner;
 use crate::shard::replica::partition::locks::LockingIntent;
@@ -76,6 +77,17 @@ impl Shard {
     /// Whether an intent or a guard keeps reads of this token waiting.
     pub fn has_lock(&self, id: PartitionId, token: Token) -> bool {
         self.shared.partitions.owned(id).is_some_and(|owned| owned.locks.cover(Keys::At(token)))
+    }
+
+    /// The partitions that decide the transactions which have locked this token.
+    pub fn homes_of_locks(&self, id: PartitionId, token: Token) -> Vec<PartitionId> {
+        let owned = self.shared.partitions.owned(id);
+        owned.into_iter().flat_map(|owned| owned.locks.homes_at(token)).collect()
+    }
+
+    /// Whether this shard coordinates a transaction across partitions that names this key.
+    pub fn runs_transaction_on(&self, key: &Key) -> bool {
+        self.shared.operations.iter::<SpanningOp>().any(|transaction| transaction.names(key))
     }
 
     /// Whether this replica waits to be readmitted as a voter of a partition's log.

@@ -134,8 +134,9 @@ impl ClientFamily for Flooders {
     }
 
     fn tick(&mut self, io: &mut Io<'_>) {
+        let due_us = io.env.now_us.saturating_sub(oracle::silence_us_max(io));
         for (client, flooder) in self.connections.clone().zip(&mut self.each) {
-            if flooder.awaited > 0 && !io.keeps_waiting(client, flooder.heard_us) {
+            if flooder.awaited > 0 && (flooder.heard_us <= due_us || !io.is_connected(client)) {
                 oracle::on_silence(io, client, flooder.heard_us);
                 io.hang_up(client);
                 *flooder = Flooder::default();

@@ -1,7 +1,8 @@
 //! What a healthy cluster promises under any load. It is checked in runs with flooders.
 //!
 //! - OL1: no client, heavy or light, is told that an outcome is unknown. A refusal is allowed.
-//! - OL2: no flooder waits 10 s for its next reply.
+//! - OL2: no flooder waits longer for its next reply than a command may wait for its turn, plus the
+//!   time of a transaction if its pipeline is ordered.
 //!
 //! A busy node counts as healthy. Nothing is demanded until all nodes and links have been healthy
 //! for [`RECOVERY_US`] before a request can have started.
@@ -14,7 +15,7 @@
 
 use peerage_core::api::{RequestId, Subcode};
 use peerage_core::bounds::Bound;
-use peerage_core::limits::WRITE_TIMEOUT_MS;
+use peerage_core::limits::{SPANNING_TIMEOUT_MS, START_WAIT_MS_MAX, WRITE_TIMEOUT_MS};
 
 use crate::clients::io::Io;
 use crate::machines::clock::UNIX_MS_START;
@@ -81,6 +82,12 @@ fn outlived_bound(line: &str, now_us: u64) -> Option<Bound> {
     let created_ms = id.unix_ms().or(id.unix_ms_of_node())?;
     let is_older = created_ms + bound.get() <= UNIX_MS_START + now_us / 1_000;
     (Subcode::ResultsDropped.is_in(line) && bound.get() < bound.real() && is_older).then_some(bound)
+}
+
+/// How long a flooder waits for its next reply.
+pub(super) fn silence_us_max(io: &Io<'_>) -> u64 {
+    let transaction_ms = if io.env.options.floods_at_quorum { 0 } else { SPANNING_TIMEOUT_MS };
+    (u64::from(START_WAIT_MS_MAX) + transaction_ms) * 1_000
 }
 
 /// Judges a flooder that gives up, having had no reply since this time.

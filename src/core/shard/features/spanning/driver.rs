@@ -207,6 +207,10 @@ impl SpanningOp {
         cx.start(operation.rounds.operation, operation, Self::advance);
     }
 
+    pub(crate) fn names(&self, key: &Key) -> bool {
+        self.subject.command.keys().any(|own| own == key)
+    }
+
     fn on_reply(&mut self, partition: PartitionId, reply: Reply, now: Mono) -> Result<(), Setback> {
         // That is how a cut is confirmed.
         if matches!(reply, Reply::Count(_)) {

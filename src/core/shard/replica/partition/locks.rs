@@ -137,6 +137,12 @@ impl Locks {
         self.holders.iter().find(|holder| holder.covers(keys)).map(|holder| holder.owner)
     }
 
+    /// The homes of the intents that lock a token.
+    pub(crate) fn homes_at(&self, token: Token) -> impl Iterator<Item = PartitionId> {
+        let holders = self.holders.iter().filter(move |holder| holder.covers(Keys::At(token)));
+        holders.map(|holder| holder.home)
+    }
+
     /// Whether the stored ledger has the intent of this attempt.
     pub(crate) fn stores(&self, id: AttemptId) -> bool {
         self.holders.iter().any(|holder| holder.id == id && holder.stage == Stage::Stored)
