@@ -32,9 +32,12 @@ impl History {
                 let at_us = self.events.get(&(home, dot)).map_or(0, |event| event.at_us);
                 Cause::new("concurrent writes", at_us..=self.now_us)
             };
-            // A loser that some write has replaced anyway needs no excuse.
+            // A loser that some write has replaced anyway needs no excuse. Nor does one from the
+            // log, which is never a sibling: the winner is ordered after it, and replaces it.
             let loser = facts.loser_expiries_ms.iter().find(|&(dot, &at_ms)| {
-                at_ms <= self.highest_unix_ms && !facts.replaced.contains(dot)
+                at_ms <= self.highest_unix_ms
+                    && !facts.replaced.contains(dot)
+                    && !dot.actor.is_log()
             });
             excuses.grant(EXPIRED_LOSER, Some(key), loser.map(|(&dot, _)| cause(dot)));
         }
