@@ -84,14 +84,20 @@ fn awaits_catch_up(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
     voters.any(|(_, ahead)| clocks().any(|(_, behind)| behind.lacks(ahead) > 0))
 }
 
-/// Whether a replica has a lock on a key, while a running one is behind in the log. The lock ends
-/// only with an entry that enough replicas have caught up to.
+/// Whether a replica has a lock on a key, while a running one is behind in the key's log or in that
+/// of the lock's home. The lock ends only with entries that enough replicas have caught up to.
 fn is_locked_behind(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
     let partition = truth.partition(key);
-    let positions = || (0..hosts.len()).filter_map(|place| position(hosts, place, partition));
+    let has_laggard = |partition| {
+        let positions = || (0..hosts.len()).filter_map(|place| position(hosts, place, partition));
+        positions().min() < positions().max()
+    };
     let processes = hosts.iter().filter_map(|host| host.process.as_ref());
-    let mut shards = processes.flat_map(Process::running_shards);
-    positions().min() < positions().max() && shards.any(|it| it.has_lock(partition, key.token))
+    let shards = processes.flat_map(Process::running_shards);
+    let mut holders = shards.filter(|shard| shard.has_lock(partition, key.token));
+    holders.any(|shard| {
+        shard.homes_of_locks(partition, key.token).into_iter().chain([partition]).any(has_laggard)
+    })
 }
 
 #[cfg(test)]

@@ -212,6 +212,11 @@ fn check_dropped(truth: &mut GroundTruth, hosts: &Hosts, place: Place, record: &
     if truth.ring.has_changed() && !is_ready {
         return truth.ledger.forget_dropped(place);
     }
+    // The withdrawal of a run stores again what only that run had replaced, expired or not.
+    let is_own = |dot: &Dot| Some(dot.actor) == hosts[place].actor();
+    if record.cause == Cause::Notes && record.removed.iter().any(is_own) {
+        record.object.dots().for_each(|dot| truth.ledger.restored(place, (record.partition, dot)));
+    }
     let is_back = |dot: &Dot| truth.ledger.has_dropped(place, (record.partition, *dot));
     let back = record.object.dots().find(is_back);
     if let Some(dot) = back {

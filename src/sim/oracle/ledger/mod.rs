@@ -93,6 +93,11 @@ impl Ledger {
         self.dropped.get(&place).is_some_and(|dropped| dropped.contains(&event))
     }
 
+    /// Forgets one removal, which its node has taken back.
+    pub(crate) fn restored(&mut self, place: Place, event: Event) {
+        self.dropped.entry(place).or_default().remove(&event);
+    }
+
     /// Forgets a node's removals after corruption, which may have erased them.
     pub(crate) fn forget_dropped(&mut self, place: Place) {
         self.dropped.remove(&place);
