@@ -58,6 +58,7 @@ EXCUSE_CEILINGS = {
     "a starting node took its clone for a rollback": 4,
     "a survivor kept a vote that a lost majority had replaced": 1,
     "a slow clock hid the age of a forgotten request id": 4,
+    "a weak batch was a transaction, and its retry plain": 1,
     "a wrong clock expired a value early or late": 12,
     "an acknowledgement counted a write that a disk lost": 20,
     "an unannounced copy of a disk answered": 8,

@@ -229,6 +229,11 @@ impl SentWrite {
 pub(super) fn check_doubles(truth: &mut GroundTruth, key: &Key, values: &[Bytes]) {
     let twice = values.iter().enumerate().find(|(at, value)| values[..*at].contains(value));
     if let Some((_, value)) = twice {
+        let write = truth.values.get(&(key.clone(), value.clone())).copied();
+        let batch = write.filter(|id| truth.batches.iter().any(|batch| batch.contains(id)));
+        if batch.is_some_and(|id| truth.history.excuse_both_paths(id)) {
+            return;
+        }
         let text = format!("{} was returned twice", value.escape_ascii());
         truth.history.violate("A1 a read returns a write once", key, text);
     }
