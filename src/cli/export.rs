@@ -88,7 +88,7 @@ pub(crate) struct Export {
 /// The flags of `export` that need `--rdb`.
 #[derive(Args, Clone, Copy, Debug, Default)]
 struct RdbFlags {
-    /// With --rdb, copy each key as it is when it is reached, which takes no memory on the nodes
+    /// With --rdb, copy each key as it is when it is reached, so that writers never pause
     #[arg(long, requires = "rdb")]
     no_snapshot: bool,
     /// With --rdb, suit Redis 8.8 and Valkey 9.1 instead of Redis 7, which encodes stream values of

@@ -31,7 +31,7 @@ pub const PAGE_KEYS_MAX: usize = 1_000;
 pub const PAGE_BYTES_MAX: usize = 256 * 1024;
 /// Most keys that one command or transaction may name. Beyond that, nothing is applied.
 pub const COMMAND_KEYS_MAX: usize = 500_000;
-/// Most expired keys of a shard that DBSIZE and KEYS delete first. They only hide more of them.
+/// Most expired keys of a shard that DBSIZE and KEYS delete first. With more, they ask every node.
 pub(crate) const CUT_EXPIRED_KEYS_MAX: usize = 128;
 /// Keys that newline-JSON's KEYS returns for a `cursor` without a `limit`.
 pub const KEYS_LIMIT_DEFAULT: usize = 10_000;

@@ -424,8 +424,8 @@ bugs! {
     EvictingWriteNotRaised = "evicting-write-not-raised",
     /// A snapshot keeps what the last write of a key replaced, and not the first. M9.
     SnapshotKeepsLaterValue = "snapshot-keeps-later-value",
-    /// The snapshots of a cut stay where they were opened. M9.
-    CutNotAligned = "cut-not-aligned",
+    /// A backup neither pauses the writers nor checks that nothing has changed. SP5.
+    BackupIgnoresWriters = "backup-ignores-writers",
     /// The survivor of a forced removal goes on with the pages of an unfinished catch-up. G3.
     TornTreesKept = "torn-trees-kept",
     /// The patch of a page stays when the page is deleted. G2.

@@ -137,13 +137,4 @@ impl FullPage {
         };
         read().map_err(Failure::unreadable)
     }
-
-    /// Drops the records that `keeps` rejects.
-    pub(crate) fn retain(&mut self, keeps: impl Fn(&Stored) -> bool) {
-        let (records, large) = (std::mem::take(&mut self.records), std::mem::take(&mut self.large));
-        for (index, record) in records.into_iter().enumerate().filter(|(_, it)| keeps(it)) {
-            self.large.extend(large.get(&index).map(|&it| (self.records.len(), it)));
-            self.records.push(record);
-        }
-    }
 }

@@ -1,5 +1,6 @@
 //! Backups and restores.
 
 mod beside_transactions;
+mod beside_writers;
 mod large_collections;
 mod restore;

@@ -69,7 +69,7 @@ class OneNode(RestoreCase):
         self.assertIn("1 key ('user2') will be deleted", self.restore(*flags, "--dry-run", "--yes"))
         self.assertIn("add --yes", self.restore(*flags, code=2))
         for wrong, code, why in (
-            (("--bucket", "bd1", "--delete-extra"), 1, "its buckets are: default, db1"),
+            (("--bucket", "bd1", "--delete-extra"), 1, "its buckets are: db1, default"),
             (("--prefix", "usr"), 1, "no keys with the prefix 'usr'"),
             (("--prefix", ""), 2, "--prefix is empty"),
             (("--into", "db2"), 2, "--bucket"),

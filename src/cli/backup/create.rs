@@ -23,7 +23,7 @@ pub(super) struct Create {
     /// File to write; - is stdout
     #[arg(value_parser = home::parser())]
     path: PathBuf,
-    /// Copy each key as it is when it is reached, which takes no memory on the nodes
+    /// Copy each key as it is when it is reached, so that writers never pause
     #[arg(long)]
     no_snapshot: bool,
     /// Replace the file even if it is not a backup of this cluster
@@ -48,13 +48,13 @@ impl Create {
             no_snapshot: self.no_snapshot,
             replaces: self.replace,
         };
-        let written = if is_stdout {
+        let contents = if is_stdout {
             backup.write_stream(&mut client, io::stdout().lock())?
         } else {
             backup.write_file(&mut client, &self.path)?
         };
         warn_if_misleading("backup", &self.path, Content::Backup);
-        let shown = self.client.output.map_or(Ok(()), |format| show(&written.contents, format));
-        omission::require_none(&written.contents.omitted).and(shown)
+        let shown = self.client.output.map_or(Ok(()), |format| show(&contents, format));
+        omission::require_none(&contents.omitted).and(shown)
     }
 }

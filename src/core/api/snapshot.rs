@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Download;
 use super::collection::paged::PageId;
-use crate::hash::{BucketId, Key};
+use crate::hash::Key;
 
 /// A request that opens, reads or closes a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub(crate) enum SnapshotAction {
     Close {
         id: u64,
     },
-    /// Opens a snapshot of all buckets, as a part of a cut.
+    /// Opens a snapshot of the pages of all buckets, as a part of a cut.
     Join {
         cut: u64,
     },
@@ -53,7 +53,7 @@ impl SnapshotRequest {
     }
 }
 
-/// A question to all snapshots of a cut (`shard/consensus/snapshots/cut.rs`).
+/// A step of a backup's cut (`shard/features/admin/cut.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CutQuestion {
     pub(crate) cut: u64,
@@ -62,13 +62,14 @@ pub struct CutQuestion {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CutStep {
-    /// With the number of the attempt, which counts from 1.
-    Align(u64),
-    Confirm(u64),
-    /// Whether no key of a bucket has changed since.
-    Unchanged(BucketId),
+    /// Finds a cut and keeps the writers paused. Answered with an id for `Release`.
+    Hold,
+    /// Resumes the writers. It succeeds only if nothing has changed since the cut.
+    Release,
     /// What a change feed must deliver to reach the cut (`shard/features/changes/barrier.rs`).
     Barrier,
+    /// The same, once the snapshots of the cut have moved to the present.
+    Align,
     /// The same, and the replicas send each other what they lack, so that the feed can deliver it.
     Repair,
 }

@@ -1,12 +1,12 @@
-//! Scans every bucket into a file, which replaces the former one only when it is complete.
+//! Copies every bucket into a file, which replaces the former one only when it is complete.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::file::has_signature;
-use super::job::{Job, Written, overtaken};
+use super::job::Job;
 use super::status;
-use super::verify::{self, Reader};
+use super::verify::{self, Contents, Reader};
 use crate::tools::client::{Client, ReadLevel};
 use crate::tools::failure::Failure;
 use crate::tools::host::{FileKind, Host};
@@ -27,7 +27,7 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn write_file(&self, client: &mut Client, path: &Path) -> Result<Written, Failure> {
+    pub(crate) fn write_file(&self, client: &mut Client, path: &Path) -> Result<Contents, Failure> {
         let host = &client.host.clone();
         let draft = Draft::begin(host, path, &BACKUP, Replace::from_flag(self.replaces))?;
         let Some(target) = draft.target().map(Path::to_owned) else {
@@ -42,29 +42,28 @@ impl Backup {
             require_cluster(host, path, &status::read(client).map_err(unchanged)?.cluster)?;
         }
         let job = self.job(scratch_folder(host, path));
-        let written = job.write_file(client, draft.file()).map_err(unchanged)?;
+        let contents = job.write(client, draft.file()).map_err(unchanged)?;
         // A backup that lacks keys gets another name, as the former one may have them.
-        let is_complete = written.contents.omitted.is_empty();
+        let is_complete = contents.omitted.is_empty();
         let name = if is_complete { target } else { target.with_added_extension("incomplete") };
         // The job may have chosen another node than the first check did.
         if self.protects(host, &name) {
-            require_cluster(host, &name, &written.contents.header.cluster)?;
+            require_cluster(host, &name, &contents.header.cluster)?;
         }
         draft.commit_as(&name)?;
         if !is_complete {
             let (name, path) = (name.display(), path.display());
             host.note(&format!("backup: wrote {name}; {path} was not changed"));
         }
-        Ok(written)
+        Ok(contents)
     }
 
-    /// Unlike a file, a stream cannot start again if the first attempt is overtaken.
     pub(crate) fn write_stream(
         &self,
         client: &mut Client,
         out: impl Write,
-    ) -> Result<Written, Failure> {
-        self.job(client.host.files.temporary_folder()).write(client, out)?.ok_or_else(overtaken)
+    ) -> Result<Contents, Failure> {
+        self.job(client.host.files.temporary_folder()).write(client, out)
     }
 
     /// Whether `path` has contents that only a backup of the same cluster may replace.

@@ -1,24 +1,21 @@
-//! Copies the buckets of a cluster into one backup, each with the snapshots that it needs.
+//! Copies the buckets of a cluster into one backup, as of one instant unless the user gives that up.
 
-use std::collections::BTreeSet;
-use std::io::{BufWriter, Seek, Write};
+use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 
 use peerage_client::Call;
-use peerage_core::api::{Consistency, FUNCTIONS_BUCKET, Mode};
+use peerage_core::api::{Consistency, FUNCTIONS_BUCKET};
 
 use super::bucket::{self, Bucket};
 use super::copy::Copier;
-use super::cut;
-use super::omission::Lacks;
+use super::follow::single::SinglePoint;
 use super::output::Output;
 use super::status;
 use super::verify::{Contents, Header};
 use crate::tools::client::{Client, ReadLevel, retry};
 use crate::tools::failure::Failure;
-use crate::tools::host::{File, Host, Progress};
+use crate::tools::host::{Host, Progress};
 use crate::tools::pages;
-use crate::tools::parts::Part;
 
 pub(crate) struct Job<'a> {
     /// The word that begins its messages.
@@ -33,104 +30,56 @@ pub(crate) struct Job<'a> {
     pub(crate) includes: &'a dyn Fn(&str) -> bool,
 }
 
-/// A backup that has reached its end.
-pub(crate) struct Written {
-    pub(crate) contents: Contents,
-    /// The number of collections that it lacks.
-    pub(crate) damaged: u64,
-    /// The keys of which it lacks siblings, each with its bucket.
-    pub(crate) without_siblings: BTreeSet<(String, Vec<u8>)>,
-}
-
 impl Job<'_> {
-    /// Writes a file, from its start again if the first attempt is overtaken.
-    pub(crate) fn write_file(
-        &self,
-        client: &mut Client,
-        mut file: &File,
-    ) -> Result<Written, Failure> {
-        if let Some(written) = self.write(client, file)? {
-            return Ok(written);
-        }
-        file.rewind().and_then(|()| file.truncate(0)).map_err(|_is_a_pipe| overtaken())?;
-        self.write(client, file)?.ok_or_else(overtaken)
-    }
-
-    /// `None` if the cluster's first transaction across partitions has overtaken it.
-    pub(crate) fn write(
-        &self,
-        client: &mut Client,
-        out: impl Write,
-    ) -> Result<Option<Written>, Failure> {
+    pub(crate) fn write(&self, client: &mut Client, out: impl Write) -> Result<Contents, Failure> {
         let level =
             super::level::to_copy(client, self.command, &self.level)?.or(Consistency::Strict);
         let (status, host) = (status::read(client)?, &client.host.clone());
-        let has_snapshots = self.has_snapshots(host, &level);
-        let needs_cut = |client: &mut Client| -> Result<bool, Failure> {
-            Ok(has_snapshots && status.partitions > 1 && cut::is_needed(client, &level)?)
-        };
-        let (has_cut, buckets) = (needs_cut(client)?, bucket::listed(client)?);
+        let has_instant = self.has_instant(host, &level);
+        let buckets = bucket::listed(client)?;
         let single = single_partitions(&buckets);
         let mut existing = with_counts(client, buckets, &level)?;
-        existing.retain(|(bucket, _)| (self.includes)(&bucket.name));
         // A scan reads the records of all buckets, so unused databases are not scanned.
-        existing.retain(|(bucket, count)| has_cut || *count > 0 || bucket.settings.is_some());
-        let total = existing.iter().map(|it| it.1).sum();
+        existing.retain(|(bucket, count)| {
+            (self.includes)(&bucket.name) && (*count > 0 || bucket.settings.is_some())
+        });
+        let keys = existing.iter().map(|it| it.1).sum();
         let header = Header {
             version: String::from(env!("CARGO_PKG_VERSION")),
             cluster: status.cluster.clone(),
             started_ms: status.clock.now_ms,
         };
-        let output = Output::new(BufWriter::new(out), header)?;
-        let progress = &self.progress(host, total);
-        let mut copier = Copier {
-            client,
-            level: level.clone(),
-            cluster: &status.cluster,
-            partitions: status.partitions,
-            folder: self.folder.clone(),
-            output,
-            progress,
-            damaged: BTreeSet::new(),
-            without_siblings: BTreeSet::new(),
-        };
-        if has_snapshots && status.mode == Mode::PrimarySecondary && !existing.is_empty() {
-            copier.copy(&existing.into_iter().map(|it| it.0).collect::<Vec<_>>(), total)?;
+        let (out, progress) = (BufWriter::new(out), &self.progress(host, keys));
+        let contents = if has_instant {
+            let point = SinglePoint {
+                partitions: status.partitions,
+                needs_every_site: level.meets_every_site(),
+                includes: self.includes,
+                folder: &self.folder,
+                progress,
+                keys,
+            };
+            point.write(client, &header, out)?
         } else {
-            let mut at_cut = Vec::new();
-            for (bucket, count) in existing {
-                // No log writes a convergent bucket.
-                if !has_snapshots || bucket.settings.as_ref().is_some_and(|it| it.convergent) {
-                    copier.copy_live(&bucket)?;
-                } else if has_cut {
-                    at_cut.push(bucket);
-                } else if count == 0 {
-                    copier.output.write(&bucket, Part::ONLY, &[])?;
-                } else {
-                    copier.copy(&[bucket], count)?;
-                }
+            let output = Output::new(out, header)?;
+            let mut copier = Copier { client, level: &level, output, progress };
+            existing.iter().try_for_each(|(bucket, _)| copier.copy(bucket))?;
+            // A node whose clock has jumped ahead meanwhile has hidden values with a TTL.
+            status::confirm(copier.client, &status.cluster)?;
+            if single_partitions(&bucket::listed(copier.client)?) != single {
+                let text = "a bucket was converted meanwhile, so its keys have moved; try again";
+                return Err(Failure::Failed(String::from(text)));
             }
-            if has_cut {
-                copier.copy_at_cut(&at_cut)?;
-            } else if needs_cut(copier.client)? {
-                return Ok(None);
-            }
-        }
-        // A node whose clock has jumped ahead meanwhile has hidden values with a TTL.
-        status::confirm(copier.client, &status.cluster)?;
-        if single_partitions(&bucket::listed(copier.client)?) != single {
-            let text = "a bucket was converted meanwhile, so its keys have moved; try again";
-            return Err(Failure::Failed(String::from(text)));
-        }
-        let written = finish(copier)?;
+            copier.output.finish()?
+        };
         if !self.is_quiet {
             host.note(&format!("{}: {}", self.command, progress.finish()));
         }
-        Ok(Some(written))
+        Ok(contents)
     }
 
-    /// Whether to read from snapshots. Warns if they are wanted and cannot be had.
-    fn has_snapshots(&self, host: &Host, level: &ReadLevel) -> bool {
+    /// Whether the backup is of one instant. Warns if that is wanted and cannot be had.
+    fn has_instant(&self, host: &Host, level: &ReadLevel) -> bool {
         let is_possible = level.reads_majority();
         if !self.no_snapshot && !is_possible {
             host.note(&format!(
@@ -151,22 +100,8 @@ impl Job<'_> {
     }
 }
 
-/// Records what was left out, and ends the backup.
-fn finish(copier: Copier<'_, impl Write>) -> Result<Written, Failure> {
-    let Copier { mut output, damaged, without_siblings, .. } = copier;
-    for (lacks, keys) in [(Lacks::Collection, &damaged), (Lacks::Siblings, &without_siblings)] {
-        keys.iter().try_for_each(|(bucket, key)| output.omit(lacks.of(bucket, key)))?;
-    }
-    Ok(Written { contents: output.finish()?, damaged: damaged.len() as u64, without_siblings })
-}
-
-pub(crate) fn overtaken() -> Failure {
-    let text = "the cluster ran its first transaction across partitions meanwhile; try again";
-    Failure::Failed(String::from(text))
-}
-
 /// The listed buckets and the Redis databases, each with an upper bound of its keys.
-pub(crate) fn with_counts(
+fn with_counts(
     client: &mut Client,
     mut buckets: Vec<Bucket>,
     level: &ReadLevel,

@@ -26,7 +26,7 @@ pub(crate) enum Lacks {
 }
 
 impl Lacks {
-    pub(super) fn of(self, bucket: &str, key: &[u8]) -> Omission {
+    pub(crate) fn of(self, bucket: &str, key: &[u8]) -> Omission {
         Omission { lacks: self, bucket: bucket.into(), key: key.into() }
     }
 }

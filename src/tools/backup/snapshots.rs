@@ -1,30 +1,30 @@
-//! The snapshots of a range of partitions, which a backup opens before it scans them.
+//! The snapshots from which a backup reads the pages of large collections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use peerage_client::{Answer, Call};
 use peerage_core::api::PlacedBucket;
+use peerage_core::hash::BucketId;
 use peerage_core::limits::SNAPSHOT_IDLE_MS;
 
+use super::bucket::Bucket;
 use crate::tools::client::{Client, retry};
 use crate::tools::failure::Failure;
-use crate::tools::pages::FullPage;
-use crate::tools::parts::{self, Attempt, Download};
 use crate::tools::text;
 
 /// The requests in one pipeline. Each may start an election.
 const PIPELINE_MAX: usize = 128;
-/// Ends the message about a snapshot that cannot be read.
-const ADVICE: &str = "; try again, or accept keys of different moments with --no-snapshot";
 
-/// Why a range of partitions was not copied.
+/// Why an attempt has ended.
 pub(super) enum Stop {
-    /// A leader has changed, so another attempt may succeed.
+    /// A leader or a bucket has changed, so another attempt may succeed.
     SnapshotLost,
-    /// Why a snapshot cannot be made or read. A backup without snapshots may succeed.
+    /// Why no cut was found or has lasted. Another attempt may succeed.
+    NoInstant(String),
+    /// Why further attempts are in vain, although a backup without an instant may succeed.
     SnapshotFailed(String),
     Failed(Failure),
 }
@@ -50,13 +50,32 @@ struct Snapshot {
     id: String,
 }
 
+impl Stop {
+    /// What to tell the user when no further attempt follows.
+    pub(super) fn reason(self) -> String {
+        match self {
+            Self::SnapshotLost => {
+                String::from("a partition has no majority, or leaders or buckets keep changing")
+            }
+            Self::NoInstant(why) => format!("found no instant without writes: {why}"),
+            Self::SnapshotFailed(why) => why,
+            Self::Failed(why) => why.to_string(),
+        }
+    }
+}
+
 impl From<Failure> for Stop {
     fn from(failure: Failure) -> Self {
         Self::Failed(failure)
     }
 }
 
-impl Placement<'_> {
+impl<'a> Placement<'a> {
+    pub(super) fn of(bucket: &'a Bucket, partitions: u16) -> Self {
+        let placed = PlacedBucket::new(BucketId::named(&bucket.name), bucket.is_single_partition());
+        Self { name: &bucket.name, bucket: placed, partitions }
+    }
+
     pub(super) fn partition_of(self, key: &[u8]) -> u16 {
         self.bucket.key(key.to_vec().into()).token.partition(self.partitions).0
     }
@@ -80,40 +99,21 @@ impl Placement<'_> {
     }
 }
 
-impl Snapshot {
-    fn call(&self, command: &str, bucket: &str) -> Call {
-        call(command, bucket, self.key.as_bytes()).text("snapshot", &self.id)
-    }
-}
-
 impl Snapshots {
-    /// Opens the partitions of these keys.
-    pub(super) fn open(
-        client: &mut Client,
-        bucket: Placement<'_>,
-        keys: &[String],
-    ) -> Result<Self, Stop> {
-        let mut snapshots = Self::none(client);
-        snapshots.add(client, bucket, keys, None)?;
-        Ok(snapshots)
-    }
-
     pub(super) fn none(client: &Client) -> Self {
         Self { open: BTreeMap::new(), checked: client.host.clock.now() }
     }
 
-    /// Opens further partitions, as parts of a cut if one is named.
+    /// Opens the partitions of these keys, as parts of a cut.
     pub(super) fn add(
         &mut self,
         client: &mut Client,
         bucket: Placement<'_>,
         keys: &[String],
-        cut: Option<&str>,
+        cut: &str,
     ) -> Result<(), Stop> {
-        let open = |key: &String| match cut {
-            Some(cut) => call("SNAPSHOT_JOIN", bucket.name, key.as_bytes()).text("snapshot", cut),
-            None => call("SNAPSHOT_PARTITION", bucket.name, key.as_bytes()),
-        };
+        let open =
+            |key: &String| call("SNAPSHOT_JOIN", bucket.name, key.as_bytes()).text("snapshot", cut);
         let calls: Vec<_> = keys.iter().map(open).collect();
         for (key, answer) in keys.iter().zip(send(client, &calls)?) {
             let id = answer.text("snapshot").unwrap_or_default();
@@ -131,48 +131,13 @@ impl Snapshots {
         self.open.values().map(|it| it.id.as_str())
     }
 
-    /// Keeps them from expiring.
+    /// Keeps them from expiring, and fails if one is lost.
     pub(super) fn renew(&mut self, client: &mut Client) -> Result<(), Stop> {
-        self.check_every(client, Duration::from_millis(SNAPSHOT_IDLE_MS / 8))
-    }
-
-    pub(super) fn check_every(&mut self, client: &mut Client, time: Duration) -> Result<(), Stop> {
-        if client.host.clock.since(self.checked) > time { self.check(client) } else { Ok(()) }
-    }
-
-    /// Fails if one is lost. It asks each for the changes beyond the last.
-    pub(super) fn check(&mut self, client: &mut Client) -> Result<(), Stop> {
-        let calls = self.calls("SNAPSHOT_CHANGES").into_iter();
-        send(client, &calls.map(|it| it.number("cursor", u32::MAX.into())).collect::<Vec<_>>())?;
-        self.checked = client.host.clock.now();
+        if client.host.clock.since(self.checked) > Duration::from_millis(SNAPSHOT_IDLE_MS / 8) {
+            send(client, &self.calls("SNAPSHOT_CHANGES"))?;
+            self.checked = client.host.clock.now();
+        }
         Ok(())
-    }
-
-    /// Passes on the former values of the keys that have changed, and the keys that had none.
-    pub(super) fn changes(
-        &self,
-        client: &mut Client,
-        bucket: Placement<'_>,
-        mut take: impl FnMut(FullPage, Vec<Vec<u8>>) -> Result<(), Failure>,
-    ) -> Result<(), Stop> {
-        let own = self.open.range(bucket.range());
-        let calls: Vec<_> = own.map(|(_, it)| it.call("SNAPSHOT_CHANGES", bucket.name)).collect();
-        each_page(client, &calls, |answer| {
-            take(FullPage::of(answer)?, absent_keys(answer).map_err(Failure::unreadable)?)
-        })
-    }
-
-    /// Passes on the same as replies with heads, and skips the snapshots with these ids.
-    pub(super) fn changes_with_heads(
-        &self,
-        client: &mut Client,
-        bucket: Placement<'_>,
-        skipped: &BTreeSet<String>,
-        take: impl FnMut(&Answer) -> Result<(), Failure>,
-    ) -> Result<(), Stop> {
-        let own = self.open.range(bucket.range()).filter(|(_, it)| !skipped.contains(&it.id));
-        let calls = own.map(|(_, it)| it.call("SNAPSHOT_CHANGES", bucket.name));
-        each_page(client, &calls.map(|it| it.text("summarize", "head")).collect::<Vec<_>>(), take)
     }
 
     /// Reads stored pages, each by the key of its collection and its name. A missing one is empty.
@@ -198,23 +163,6 @@ impl Snapshots {
         Ok(pages)
     }
 
-    /// Reads a large collection as it was; `None` if it has expired.
-    pub(super) fn download(
-        &self,
-        client: &mut Client,
-        bucket: Placement<'_>,
-        key: &[u8],
-    ) -> Result<Option<Download>, Stop> {
-        let id = &self.open.get(&bucket.partition_of(key)).ok_or(Stop::SnapshotLost)?.id;
-        let first = call("SNAPSHOT_PART", bucket.name, key).text("snapshot", id);
-        match parts::read_parts(client, key, &first) {
-            Ok(Attempt::Complete(found)) => Ok(found),
-            Ok(Attempt::Interrupted) => Err(Stop::SnapshotLost),
-            Err(damage @ Failure::Damaged(_)) => Err(damage.into()),
-            Err(why) => Err(Stop::SnapshotFailed(why.to_string())),
-        }
-    }
-
     /// Closes them, until a request fails. The rest then expire.
     pub(super) fn close(self, client: &mut Client) {
         for calls in self.calls("SNAPSHOT_CLOSE").chunks(PIPELINE_MAX) {
@@ -225,7 +173,9 @@ impl Snapshots {
     }
 
     fn calls(&self, command: &str) -> Vec<Call> {
-        self.open.values().map(|it| it.call(command, &it.bucket)).collect()
+        let of =
+            |it: &Snapshot| call(command, &it.bucket, it.key.as_bytes()).text("snapshot", &it.id);
+        self.open.values().map(of).collect()
     }
 }
 
@@ -233,43 +183,13 @@ fn call(command: &str, bucket: &str, key: &[u8]) -> Call {
     Call::read(command).bytes(&[("key", key)]).text("bucket", bucket)
 }
 
-/// Sends requests, and follows the cursor of each.
-fn each_page(
-    client: &mut Client,
-    calls: &[Call],
-    mut take: impl FnMut(&Answer) -> Result<(), Failure>,
-) -> Result<(), Stop> {
-    for calls in calls.chunks(PIPELINE_MAX) {
-        for (call, mut answer) in calls.iter().zip(send(client, calls)?) {
-            take(&answer)?;
-            while let Some(cursor) = answer.number("cursor").filter(|&it| it != 0) {
-                answer = send(client, &[call.clone().number("cursor", cursor)])?.remove(0);
-                take(&answer)?;
-            }
-        }
-    }
-    Ok(())
-}
-
+/// A snapshot that has outgrown its memory counts as lost. The next attempt has less to read.
 fn send(client: &mut Client, calls: &[Call]) -> Result<Vec<Answer>, Stop> {
     let mut answers = Vec::new();
     for calls in calls.chunks(PIPELINE_MAX) {
-        let found = retry::all_unless(client, calls.to_vec(), &["bad_cursor"])
+        let found = retry::all_unless(client, calls.to_vec(), &["bad_cursor", "aborted"])
             .map_err(|why| Stop::SnapshotFailed(why.to_string()))?;
         answers.extend(found.ok_or(Stop::SnapshotLost)?);
     }
     Ok(answers)
-}
-
-pub(super) fn with_advice(why: impl std::fmt::Display) -> Failure {
-    Failure::Failed(format!("{why}{ADVICE}"))
-}
-
-pub(super) fn absent_keys(answer: &Answer) -> Result<Vec<Vec<u8>>, String> {
-    let keys = answer.raw("absent").ok_or("missing `absent`")?.get();
-    let keys: Vec<String> = serde_json::from_str(keys).map_err(|error| error.to_string())?;
-    let is_base64 = answer.text("encoding").as_deref() == Some("base64");
-    keys.into_iter()
-        .map(|it| if is_base64 { text::from_base64(&it) } else { Ok(it.into()) })
-        .collect()
 }

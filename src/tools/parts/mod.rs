@@ -9,9 +9,7 @@ mod split;
 mod upload;
 
 pub(crate) use buffer::{Buffer, cannot_keep};
-pub(crate) use download::{
-    Attempt, Download, download, download_live, read_part, read_parts, show,
-};
+pub(crate) use download::{Attempt, download, download_live, read_part, read_parts, show};
 pub(crate) use split::ESCAPED_BYTES_MAX;
 pub(crate) use upload::{Limits, STORED_GROWTH, Upload};
 

@@ -19,6 +19,8 @@ const REMEMBERED_MAX: usize = 24;
 /// The listings that may be between two pages. Each has a number in the free bits of its cursor.
 const LISTINGS_MAX: usize = 1_024;
 const LISTING_NUMBERS: u64 = 2_047;
+/// The backups whose cuts may be held at once. A further one replaces the oldest.
+const HELD_MAX: usize = 8;
 /// The writes that may wait at one shard. Further ones go ahead.
 const PAUSED_MAX: usize = 16 * 1024;
 
@@ -29,12 +31,26 @@ pub(crate) struct Cuts {
     pub(crate) pause: WritePause,
     /// When to look for idle snapshots and listings.
     pub(crate) next_cleanup: Option<Mono>,
-    /// When the log may next be asked to delete expired keys.
+    /// The log was asked to delete the keys that had expired by this time, and may be asked again at
+    /// `next_deletes`.
+    pub(crate) deleted_upto_ms: u64,
     pub(crate) next_deletes: Mono,
     last_collects: BTreeMap<Vec<BucketId>, Arc<Collected>>,
     /// Each with the cursor of its next page, oldest first.
     listings: VecDeque<(Token, Mono, Arc<Cut>)>,
     last_listing: u64,
+    /// Oldest first.
+    held: VecDeque<HeldCut>,
+}
+
+/// The cut of a backup that is reading its last changes.
+#[derive(Debug)]
+pub(crate) struct HeldCut {
+    /// Random, so that no other node or start takes it for one of its own.
+    pub(crate) number: u64,
+    pub(crate) id: CallId,
+    pub(crate) buckets: Vec<BucketId>,
+    pub(crate) collected: Arc<Collected>,
 }
 
 /// The result of one collect.
@@ -118,6 +134,18 @@ impl Cuts {
         self.listings.remove(index).map(|(.., cut)| cut)
     }
 
+    pub(crate) fn hold(&mut self, cut: HeldCut) {
+        if self.held.len() == HELD_MAX {
+            self.held.pop_front();
+        }
+        self.held.push_back(cut);
+    }
+
+    pub(crate) fn take_held(&mut self, number: u64) -> Option<HeldCut> {
+        let index = self.held.iter().position(|cut| cut.number == number)?;
+        self.held.remove(index)
+    }
+
     pub(crate) fn plan_cleanup(&mut self, now: Mono) {
         self.next_cleanup.get_or_insert(now.plus_ms(Bound::SnapshotIdleMs.get()));
     }
@@ -151,20 +179,23 @@ impl WritePause {
         self.cuts.insert(cut, buckets);
     }
 
-    /// Whether a request must wait. None does if the pause could take half of its time.
+    /// Whether a request must wait.
     #[inline]
     pub(crate) fn delays(&self, request: &Request, now: Mono) -> bool {
+        !self.cuts.is_empty()
+            && request.op.is_write()
+            && self.delays_write(request.op.bucket(), request.left_ms, now)
+    }
+
+    /// Whether a write must wait. None does if the pause could take half of its time.
+    pub(crate) fn delays_write(&self, bucket: Option<BucketId>, left_ms: u32, now: Mono) -> bool {
         let covers = |buckets: &Option<Vec<BucketId>>| {
-            let (Some(buckets), Some(bucket)) = (buckets, request.op.bucket()) else {
-                return buckets.is_none();
-            };
+            let (Some(buckets), Some(bucket)) = (buckets, bucket) else { return buckets.is_none() };
             buckets.contains(&bucket)
         };
-        !self.cuts.is_empty()
-            && self.start <= now
-            && request.op.is_write()
+        self.start <= now
             && self.cuts.values().any(covers)
-            && 2 * self.end.ms_since(now) < u64::from(request.left_ms)
+            && 2 * self.end.ms_since(now) < u64::from(left_ms)
             && self.writes.len() < PAUSED_MAX
     }
 

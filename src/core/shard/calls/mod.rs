@@ -17,7 +17,6 @@ mod own_requests;
 mod pace;
 pub(crate) mod parked;
 mod patience;
-mod pause;
 mod timestamps;
 mod walk;
 

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use super::context::Context;
-use super::pause::Pause;
 use crate::causality::NodeId;
 use crate::shard::protocol::{CallId, Message, ShardId};
 use crate::time::Mono;
@@ -99,7 +98,6 @@ const OPERATION_MASK: u64 = (1 << 40) - 1;
 /// All in-flight operations of a shard.
 #[derive(Debug)]
 pub(crate) struct Operations {
-    pub(crate) pause: Pause,
     shard: ShardId,
     running: BTreeMap<OperationId, (Mono, Box<dyn AnyOperation>)>,
     timers: BTreeSet<(Mono, OperationId)>,
@@ -140,13 +138,7 @@ impl OperationId {
 impl Operations {
     /// An empty table whose operation numbers begin after the random `start`.
     pub(crate) fn new(shard: ShardId, start: u64) -> Self {
-        Self {
-            pause: Pause::default(),
-            shard,
-            running: BTreeMap::new(),
-            timers: BTreeSet::new(),
-            next: start,
-        }
+        Self { shard, running: BTreeMap::new(), timers: BTreeSet::new(), next: start }
     }
 
     /// The id that was allocated last.

@@ -13,8 +13,10 @@ pub(crate) struct Collect {
     pub(crate) buckets: Vec<BucketId>,
     /// The id under which the shard keeps a snapshot of the keys that it reports on.
     pub(crate) snapshot: Option<CallId>,
-    /// The cluster time by which expiry is judged; 0 for a flush, which deletes expired keys too.
+    /// The cluster time by which expiry is judged; 0 if the cut does not care about expiry.
     pub(crate) unix_ms: u64,
+    /// Whether expired values are left out without being deleted. Every node is then asked.
+    pub(crate) hides_expired: bool,
     /// Whether a replica that stores keys also reports its clock.
     pub(crate) wants_clocks: bool,
     /// The transaction of a flush that confirms its cut. Its locks do not count.
@@ -37,6 +39,18 @@ pub(crate) struct Contents {
     pub(crate) stored: u32,
     /// Whether corruption may have cost the replica some keys.
     pub(crate) is_damaged: bool,
+    pub(crate) expiry: ExpiryState,
+}
+
+/// How far a replica has dealt with its expired keys, the gravest last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum ExpiryState {
+    #[default]
+    Settled,
+    /// Some have yet to be read or deleted.
+    Pending,
+    /// There are too many to delete them first.
+    TooMany,
 }
 
 /// What the coordinator of a cut tells every shard. A lost notice costs only time or memory.

@@ -21,8 +21,9 @@ pub struct SurveyMessage {
 pub(crate) enum Body {
     /// If the node has no shard with this number, it answers without reports.
     Ask { shard: u16, partitions: Range<u32>, subject: Subject },
-    /// A report on each partition that the shard can serve, and how many shards its node has.
-    Answer { reports: Vec<Report>, shards: u16 },
+    /// A report on each partition that the shard can serve, how many shards its node has, and its
+    /// cluster time.
+    Answer { reports: Vec<Report>, shards: u16, unix_ms: u64 },
     /// For the cut that the call names. It gets no answer. Without a shard it is for all of them.
     Notice { shard: Option<u16>, notice: CutNotice },
 }

@@ -1,11 +1,15 @@
-//! DBSIZE, KEYS and flushes at `strict`, beside a client that keeps writing.
+//! DBSIZE, KEYS, flushes and the cuts of backups, beside a client that keeps writing.
 
 use std::collections::BTreeSet;
 
-use super::harness::world::{Faults, World, delete, put};
+use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::flush::Flush;
-use crate::api::{Command, Fault, Op, Reply, Request, Scan, Variation, WriteContext};
+use crate::api::transaction::{Broadcast, Notice, Scope};
+use crate::api::{
+    Command, CutQuestion, CutStep, Expiry, Fault, Op, Reply, Request, Scan, Variation, WriteContext,
+};
 use crate::hash::{BucketId, Key, Token};
+use crate::limits::CUT_EXPIRED_KEYS_MAX;
 use crate::shard::protocol::Ticket;
 use crate::shard::replication::full_page;
 
@@ -35,6 +39,28 @@ fn count() -> Request {
 fn flush() -> Request {
     let flush = Flush { buckets: vec![BucketId(0)], scope: None };
     Request::new(Op::Conditional(Box::new(Command::Flush(Box::new(flush)))))
+}
+
+fn of_backup(step: CutStep, cut: u64) -> Request {
+    let notices = vec![Notice::Cut(CutQuestion { cut, step })];
+    let command = Command::Broadcast(Broadcast { scope: Scope::Shard, notices });
+    Request::new(Op::Conditional(Box::new(command)))
+}
+
+/// Stores keys of which one expires every `gap_ms`, and runs until the first does. Returns when.
+fn fill_cache(world: &mut World, keys: usize, gap_ms: u64) -> u64 {
+    let first_ms = world.now.unix_ms + 20_000;
+    for (number, at_ms) in (0..keys).zip((0..).map(|index| first_ms + index * gap_ms)) {
+        let (key, value, context) = (key(number), "value".into(), WriteContext::Known);
+        let put = Op::Put { key, value, context, expiry: Expiry::At(at_ms) };
+        assert!(world.call(0, Request::new(put)).has_written());
+    }
+    wait(world, first_ms - world.now.unix_ms);
+    first_ms
+}
+
+fn wait(world: &mut World, ms: u64) {
+    world.run_until(world.now.mono.plus_ms(ms));
 }
 
 fn world(seed: u64, (nodes, shards, is_one_down): (usize, u16, bool)) -> World {
@@ -147,6 +173,60 @@ fn a_flush_removes_all_earlier_writes_and_no_later_one() {
         let listed = writer.list(world);
         assert!((30..=answered_at + 1).contains(&listed[0]), "{listed:?}");
         assert!(listed[0] as u64 == deleted && is_consecutive(&listed), "{deleted}, {listed:?}");
+    }
+}
+
+#[test]
+fn a_held_cut_is_released_without_an_error_only_if_no_write_has_passed_it() {
+    for (seed, cluster) in (0..).zip(CLUSTERS) {
+        let (world, mut writer) = (&mut world(seed, cluster), Writer::new(false));
+        for (held_ms, lasts) in [(100, true), (2_000, false)] {
+            writer.run_for(world, 3);
+            // A write that is on its way to its first replica would overtake the cut.
+            wait(world, 1_000);
+            let reply = world.call(0, of_backup(CutStep::Hold, 0));
+            let Reply::Snapshot(cut) = reply else { panic!("{cluster:?}: {reply:?}") };
+            let end = world.now.mono.plus_ms(held_ms);
+            let waiting = world.ask(0, 0, set(1_000));
+            world.run_until(end);
+            assert_eq!(world.replies.contains_key(&waiting), !lasts, "{cluster:?}");
+            let reply = world.call(0, of_backup(CutStep::Release, cut));
+            assert_eq!(matches!(reply, Reply::Snapshot(_)), lasts, "{cluster:?}: {reply:?}");
+            wait(world, 300);
+            assert!(world.replies.contains_key(&waiting), "{cluster:?}");
+        }
+    }
+}
+
+#[test]
+fn a_count_beside_expiring_keys_is_that_of_a_moment_within_the_command() {
+    const KEYS: usize = 4 * CUT_EXPIRED_KEYS_MAX;
+    for (seed, cluster) in (0..).zip(CLUSTERS) {
+        let world = &mut world(seed, cluster);
+        let first_ms = fill_cache(world, KEYS, 1);
+        let alive = |world: &World| (first_ms + KEYS as u64 - 1).saturating_sub(world.now.unix_ms);
+        for pause_ms in [0, 1, 3, 2 * CUT_EXPIRED_KEYS_MAX as u64, 0, 1, 3] {
+            wait(world, pause_ms);
+            let (before, reply, after) = (alive(world), world.call(0, count()), alive(world));
+            let is_right = matches!(reply, Reply::Count(keys) if (after..=before).contains(&keys));
+            assert!(is_right, "{cluster:?}: {reply:?} while {before} keys became {after}");
+        }
+    }
+}
+
+#[test]
+fn a_slower_clock_shows_no_key_that_a_count_has_left_out() {
+    const KEYS: usize = 10 * CUT_EXPIRED_KEYS_MAX;
+    for (seed, cluster) in (0..).zip(&CLUSTERS[1..]) {
+        let world = &mut world(seed, *cluster);
+        fill_cache(world, KEYS, 2);
+        wait(world, KEYS as u64);
+        (0..world.nodes.len()).filter(|&it| it != 1).for_each(|it| world.nodes[it].skew_ms = 100);
+        let reply = world.call(0, count());
+        let Reply::Count(keys @ 1..) = reply else { panic!("{cluster:?}: {reply:?}") };
+        let last_expired = key(KEYS - 1 - usize::try_from(keys).unwrap());
+        let reply = world.call(1, get(&last_expired));
+        assert!(matches!(&reply, Reply::Read(read) if read.siblings.is_empty()), "{reply:?}");
     }
 }
 

@@ -52,8 +52,8 @@ const READS: [&str; 31] = [
     "SNAPSHOT_CLOSE",
     "SNAPSHOT_JOIN",
     "SNAPSHOT_ALIGN",
-    "SNAPSHOT_CONFIRM",
-    "SNAPSHOT_UNCHANGED",
+    "SNAPSHOT_HOLD",
+    "SNAPSHOT_RELEASE",
     "SNAPSHOT_BARRIER",
     "SNAPSHOT_REPAIR",
     "SNAPSHOT_PAGE",
@@ -232,7 +232,7 @@ impl<'a> Parser<'a> {
             "GET_PART" => self.get_part(),
             "SNAPSHOT_KEY" | "SNAPSHOT_PARTITION" | "SNAPSHOT_CHANGES" | "SNAPSHOT_PART"
             | "SNAPSHOT_CLOSE" | "SNAPSHOT_JOIN" | "SNAPSHOT_PAGE" => self.snapshot(command),
-            "SNAPSHOT_ALIGN" | "SNAPSHOT_CONFIRM" | "SNAPSHOT_UNCHANGED" | "SNAPSHOT_BARRIER"
+            "SNAPSHOT_HOLD" | "SNAPSHOT_RELEASE" | "SNAPSHOT_ALIGN" | "SNAPSHOT_BARRIER"
             | "SNAPSHOT_REPAIR" => self.cut(command),
             "LEDGER" => self.ledger(),
             "LEDGER_COUNT" => self.ledger_count(),

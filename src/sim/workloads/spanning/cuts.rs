@@ -1,10 +1,10 @@
-//! A client that copies counters of several partitions at one cut, as `backup create` does, while
-//! the transactions of another raise them together.
+//! A client that reads counters of several partitions while it holds a cut, as `backup create` does,
+//! while the transactions of another raise them together.
 //!
 //! - SP5: the counters of a copy are equal, and no older than the copy. A healed cluster serves
 //!   one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use rand::RngExt as _;
@@ -27,8 +27,6 @@ const KEYS: [&str; 3] = ["log:whole{a}", "log:whole{b}", "log:whole{c}"];
 /// A copy begins at one in so many ticks, or in four times as many if clients are frugal.
 const TICKS_PER_COPY: u32 = 8;
 const COPIES_PER_REPAIR: u32 = 3;
-/// Attempts to align the snapshots, after which a copy is given up.
-const ALIGNMENTS_MAX: u64 = 20;
 
 #[derive(Debug)]
 pub(crate) struct Cuts {
@@ -46,26 +44,25 @@ struct Backup {
     /// The first is under way, or is the next.
     steps: VecDeque<Step>,
     name: String,
-    alignments: u64,
     has_retried: bool,
+    has_failed: bool,
     count_before: u64,
-    /// The snapshot and the value of each key.
-    ids: BTreeMap<&'static str, Value>,
+    /// The ids of the snapshot of pages and of the held cut.
+    snapshot: Option<Value>,
+    held: Option<Value>,
     values: [u64; KEYS.len()],
     cursor: Option<Value>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    Join(&'static str),
+    Join,
+    Hold,
     Align,
-    Confirm,
-    /// Waits for the writes before the cut, which the scan must find.
-    Barrier(&'static str),
     Scan,
-    Changes(&'static str),
-    Close(&'static str),
-    /// What a continuous backup asks for. It comes last, so that it hides no fault of the copy.
+    Release,
+    Close,
+    /// What a backup asks for while a feed is behind. It comes last, so that it hides no fault of the copy.
     Repair,
 }
 
@@ -76,13 +73,9 @@ impl Cuts {
     }
 
     fn begin(&mut self, now_us: u64) {
-        let mut steps = VecDeque::from(KEYS.map(Step::Join));
-        steps.extend([Step::Align, Step::Confirm]);
-        steps.extend(KEYS.map(Step::Barrier));
-        steps.push_back(Step::Scan);
-        steps.extend(KEYS.map(Step::Changes));
+        let steps = [Step::Join, Step::Hold, Step::Align, Step::Scan, Step::Release].into();
         let (name, count_before) = (now_us.to_string(), self.count);
-        self.backup = Backup { steps, name, alignments: 1, count_before, ..Backup::default() };
+        self.backup = Backup { steps, name, count_before, ..Backup::default() };
     }
 
     /// Takes the result of a transaction, and sends the next while a copy has not been scanned.
@@ -105,7 +98,8 @@ impl Cuts {
     fn on_reply(&mut self, io: &mut Io<'_>, reply: &Value) {
         let backup = &mut self.backup;
         let step = backup.steps.pop_front().expect("a step was sent");
-        if let Step::Close(_) | Step::Repair = step {
+        if step == Step::Close || step == Step::Repair || step == Step::Release && backup.has_failed
+        {
             return;
         }
         // Between distant sites a lock can outlast a scan. `backup create` then asks again too.
@@ -113,7 +107,7 @@ impl Cuts {
             backup.has_retried = true;
             return backup.steps.push_front(step);
         }
-        if reply["ok"] == true && backup.alignments <= ALIGNMENTS_MAX {
+        if reply["ok"] == true {
             backup.take(step, reply);
             if !backup.steps.is_empty() {
                 return;
@@ -124,8 +118,10 @@ impl Cuts {
                 io.truth.violate(WHOLE, format!("a copy ends as {backup:?}"));
             }
         }
-        (backup.steps, backup.cursor) =
-            (backup.ids.keys().copied().map(Step::Close).collect(), None);
+        backup.has_failed = reply["ok"] != true;
+        backup.cursor = None;
+        backup.steps.retain(|&it| it == Step::Release && backup.held.is_some());
+        backup.steps.extend(backup.snapshot.is_some().then_some(Step::Close));
         if io.env.rng_now(Family::Wire, self.link.client, 5).random_ratio(1, COPIES_PER_REPAIR) {
             backup.steps.push_back(Step::Repair);
         }
@@ -133,49 +129,31 @@ impl Cuts {
 }
 
 impl Backup {
-    /// The request of a step, and its key.
-    fn request(&self, step: Step) -> (&'static str, Value) {
-        let cursor = self.alignments;
-        let of_cut = |name: &str| json!({"cmd": name, "snapshot": self.name, "cursor": cursor});
-        let of_key = |key: &'static str, command: &str| {
-            (key, json!({"cmd": command, "snapshot": self.ids[key]}))
-        };
-        let scan = json!({
-            "cmd": "SCAN", "prefix": PREFIX, "level": "strict", "limit": 1_000, "values": true,
-        });
-        let (key, mut request) = match step {
-            Step::Join(key) => (key, json!({"cmd": "SNAPSHOT_JOIN", "snapshot": self.name})),
-            Step::Align => (PREFIX, of_cut("SNAPSHOT_ALIGN")),
-            Step::Confirm => (PREFIX, of_cut("SNAPSHOT_CONFIRM")),
-            Step::Repair => (PREFIX, of_cut("SNAPSHOT_REPAIR")),
-            Step::Scan => (PREFIX, scan),
-            Step::Barrier(key) | Step::Changes(key) => of_key(key, "SNAPSHOT_CHANGES"),
-            Step::Close(key) => of_key(key, "SNAPSHOT_CLOSE"),
-        };
-        if let Some(cursor) = &self.cursor {
-            request["cursor"] = cursor.clone();
+    fn request(&self, step: Step) -> Value {
+        let of_cut = |command: &str| json!({"cmd": command, "snapshot": self.name});
+        match step {
+            Step::Join => of_cut("SNAPSHOT_JOIN"),
+            Step::Hold => json!({"cmd": "SNAPSHOT_HOLD"}),
+            Step::Align => of_cut("SNAPSHOT_ALIGN"),
+            Step::Scan => json!({
+                "cmd": "SCAN", "prefix": PREFIX, "level": "strict", "limit": 1_000, "values": true,
+                "cursor": self.cursor.clone().unwrap_or(json!(0)),
+            }),
+            Step::Release => json!({"cmd": "SNAPSHOT_RELEASE", "snapshot": self.held}),
+            Step::Close => json!({"cmd": "SNAPSHOT_CLOSE", "snapshot": self.snapshot}),
+            Step::Repair => of_cut("SNAPSHOT_REPAIR"),
         }
-        (key, request)
     }
 
-    /// Takes a reply in, and puts back the steps that must be repeated.
+    /// Takes a reply in, and puts back a scan that has not ended.
     fn take(&mut self, step: Step, reply: &Value) {
-        let list = |field: &str| reply[field].as_array().into_iter().flatten();
-        let lists_all = self.ids.values().all(|id| list("snapshots").any(|it| it == id));
         match step {
-            Step::Join(key) => drop(self.ids.insert(key, reply["snapshot"].clone())),
-            Step::Align | Step::Confirm if !lists_all => {
-                self.alignments += 1;
-                if step == Step::Confirm {
-                    self.steps.push_front(Step::Confirm);
-                }
-                self.steps.push_front(Step::Align);
-            }
-            Step::Scan | Step::Changes(_) => {
+            Step::Join => self.snapshot = Some(reply["snapshot"].clone()),
+            Step::Hold => self.held = Some(reply["snapshot"].clone()),
+            Step::Scan => {
+                let items = || reply["items"].as_array().into_iter().flatten();
                 for (key, value) in KEYS.into_iter().zip(&mut self.values) {
-                    if list("absent").any(|it| *it == key) {
-                        *value = 0;
-                    } else if let Some(item) = list("items").find(|it| it["key"] == key) {
+                    if let Some(item) = items().find(|it| it["key"] == key) {
                         *value = item["value"].as_str().and_then(|it| it.parse().ok()).unwrap_or(0);
                     }
                 }
@@ -184,7 +162,7 @@ impl Backup {
                     self.steps.push_front(step);
                 }
             }
-            Step::Align | Step::Confirm | Step::Barrier(_) | Step::Close(_) | Step::Repair => {}
+            Step::Align | Step::Release | Step::Close | Step::Repair => {}
         }
     }
 }
@@ -200,8 +178,9 @@ impl ClientFamily for Cuts {
             self.on_reply(io, &reply);
         }
         if let Some(&step) = self.backup.steps.front().filter(|_| self.link.sent_us.is_none()) {
-            let (key, request) = self.backup.request(step);
-            self.link.send(io, key, request);
+            self.link.send(io, KEYS[0], self.backup.request(step));
+            // Only the connection that holds a cut can release it.
+            self.link.stays_open = matches!(step, Step::Hold | Step::Align | Step::Scan);
         }
     }
 

@@ -1,5 +1,5 @@
-//! A newline-JSON client that copies a group of keys from a snapshot, as `backup create` does,
-//! while transactions change them together.
+//! A newline-JSON client that copies a group of keys from a snapshot, while transactions
+//! change them together.
 //!
 //! - M9: a copy shows a state that the group had while its snapshot was being opened, and a healed
 //!   cluster serves one.

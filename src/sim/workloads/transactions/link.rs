@@ -15,19 +15,22 @@ pub(crate) struct Link {
     pub(crate) client: usize,
     pub(crate) sent_us: Option<u64>,
     pub(crate) received: Vec<u8>,
+    /// Whether the connection stays open after a reply. Otherwise each request has its own.
+    pub(crate) stays_open: bool,
 }
 
 impl Link {
     pub(crate) fn new(client: usize) -> Self {
-        Self { client, sent_us: None, received: Vec::new() }
+        Self { client, sent_us: None, received: Vec::new(), stays_open: false }
     }
 
-    /// Sends a request through any node. If that accepts no connection, the next poll says so.
+    /// Sends a request on the open connection, or through any node.
+    /// If that accepts no connection, the next poll says so.
     pub(crate) fn send(&mut self, io: &mut Io<'_>, key: &str, mut request: Value) {
         let via = io.env.rng_now(Family::Wire, self.client, 2).random_range(0..io.hosts.len());
         (request["bucket"], request["key"]) = (json!("db1"), json!(key));
         io.connections[self.client].value_bytes_max = Some(VALUE_BYTES_MAX);
-        if io.connect(self.client, Some(via)) {
+        if io.connect(self.client, (!self.stays_open).then_some(via)) {
             io.send(self.client, format!("{request}\n").into());
         }
         self.sent_us = Some(io.env.now_us);
@@ -37,7 +40,9 @@ impl Link {
     pub(crate) fn poll(&mut self, io: &mut Io<'_>) -> Option<Value> {
         let is_answered = self.received.ends_with(b"\n");
         self.sent_us.take_if(|at_us| is_answered || !io.keeps_waiting(self.client, *at_us))?;
-        io.hang_up(self.client);
+        if !self.stays_open || !is_answered {
+            io.hang_up(self.client);
+        }
         Some(serde_json::from_slice(&std::mem::take(&mut self.received)).unwrap_or_default())
     }
 }

@@ -1,22 +1,21 @@
 //! Turns a chain into an ordinary backup.
 //!
-//! The records are sorted by bucket, slot and key in `TMPDIR`. Memory holds one run of that sort,
+//! The records are sorted by bucket, slot and key in a temporary file. Memory holds one run of that sort,
 //! and the index of the pages of one collection.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use peerage_core::api::PlacedBucket;
 use peerage_core::api::collection::Kind;
 use peerage_core::api::collection::paged::part_of_copy;
 use peerage_core::encoding::put_varint;
-use peerage_core::hash::SLOTS;
+use peerage_core::hash::{DEFAULT_BUCKET, SLOTS};
 use peerage_core::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 
 use super::listing::Point;
-use super::no_scratch;
 use super::pages::{PageFile, Pages};
 use super::records::{Op, Record, Selected, Value, read_chain, slot_of};
 use super::sort::{Item, Sorter};
@@ -28,10 +27,19 @@ use crate::tools::backup::verify::{Contents, Header};
 use crate::tools::failure::Failure;
 use crate::tools::host::Host;
 use crate::tools::pages::{Stored, Version};
-use crate::tools::parts::{Buffer, Part};
+use crate::tools::parts::{Buffer, Part, cannot_keep};
 use crate::tools::text;
 
 const RUN_BYTES: usize = 32 * 1024 * 1024;
+
+/// The records of a chain, on their way through the sort.
+pub(crate) struct Merge<'a> {
+    host: &'a Host,
+    /// Where temporary files go.
+    folder: &'a Path,
+    outline: Outline,
+    sorter: Sorter,
+}
 
 /// What a chain says besides its keys. A position counts its records.
 #[derive(Default)]
@@ -55,6 +63,7 @@ struct Entry<'a> {
 
 struct Merger<W> {
     host: Host,
+    folder: PathBuf,
     output: Output<W>,
     bucket: Bucket,
     /// The keys of the next frame, and about their bytes.
@@ -71,62 +80,86 @@ pub(super) fn write(
     chain: &[Point],
     out: impl Write,
 ) -> Result<Contents, Failure> {
-    let (mut outline, mut sorter) =
-        (Outline::default(), Sorter::new(host, RUN_BYTES).map_err(no_scratch)?);
-    read_chain(host, folder, chain, &mut |record| {
-        let Some(item) = outline.add(record)? else { return Ok(()) };
-        sorter.push(item).map_err(|error| io::Error::other(no_scratch(error)))
-    })?;
-    let malformed = || Failure::Failed(format!("{} has a malformed record", folder.display()));
-    let started_ms = chain.last().map_or(0, |it| it.time_ms);
-    let header = Header { started_ms, ..outline.header.take().ok_or_else(malformed)? };
-    let mut merger = Merger {
-        host: host.clone(),
-        output: Output::new(out, header)?,
-        bucket: Bucket { name: String::new(), settings: None },
-        batch: Vec::new(),
-        batch_bytes: 0,
-        file: PageFile::new(host, &host.files.temporary_folder()).map_err(no_scratch)?,
-        pages: Pages::default(),
-    };
-    let (mut items, mut value) = (sorter.finish().map_err(no_scratch)?, Vec::new());
-    while let Some(item) = items.pop().map_err(no_scratch)? {
-        let entry = Entry::of(&item).ok_or_else(malformed)?;
-        let Record { op, key, body } = entry.record;
-        if entry.bucket != merger.bucket.name {
-            merger.flush()?;
-            merger.bucket = outline.take_bucket(entry.bucket);
-        }
-        if outline.counts(&entry) {
-            if op == Op::NewPages {
+    let scratch = host.files.temporary_folder();
+    let mut merge = Merge::new(host, &scratch)?;
+    read_chain(host, folder, chain, &mut |record| merge.add(record))?;
+    merge.write(folder, chain.last().map_or(0, |it| it.time_ms), out)
+}
+
+impl<'a> Merge<'a> {
+    pub(crate) fn new(host: &'a Host, folder: &'a Path) -> Result<Self, Failure> {
+        let sorter = Sorter::new(host, folder, RUN_BYTES);
+        let sorter = sorter.map_err(|error| cannot_keep(host, folder, &error))?;
+        Ok(Self { host, folder, outline: Outline::default(), sorter })
+    }
+
+    /// Takes the next record of the chain.
+    pub(crate) fn add(&mut self, record: Record<'_>) -> io::Result<()> {
+        let Some(item) = self.outline.add(record)? else { return Ok(()) };
+        let pushed = self.sorter.push(item);
+        pushed.map_err(|error| io::Error::other(cannot_keep(self.host, self.folder, &error)))
+    }
+
+    /// Writes the backup, dated `started_ms`. An error calls the chain `source`.
+    pub(crate) fn write(
+        self,
+        source: &Path,
+        started_ms: u64,
+        out: impl Write,
+    ) -> Result<Contents, Failure> {
+        let Self { host, folder, mut outline, mut sorter } = self;
+        let no_room = |error: io::Error| cannot_keep(host, folder, &error);
+        let malformed = || Failure::Failed(format!("{} has a malformed record", source.display()));
+        let header = Header { started_ms, ..outline.header.take().ok_or_else(malformed)? };
+        let mut merger = Merger {
+            host: host.clone(),
+            folder: folder.into(),
+            output: Output::new(out, header)?,
+            bucket: Bucket { name: String::new(), settings: None },
+            batch: Vec::new(),
+            batch_bytes: 0,
+            file: PageFile::new(host, folder).map_err(no_room)?,
+            pages: Pages::default(),
+        };
+        let (mut items, mut value) = (sorter.finish().map_err(no_room)?, Vec::new());
+        while let Some(item) = items.pop().map_err(no_room)? {
+            let entry = Entry::of(&item).ok_or_else(malformed)?;
+            let Record { op, key, body } = entry.record;
+            if entry.bucket != merger.bucket.name {
+                merger.flush()?;
+                merger.bucket = outline.take_bucket(entry.bucket);
+            }
+            if outline.counts(&entry) {
+                if op == Op::NewPages {
+                    merger.drop_pages();
+                } else if op == Op::Page {
+                    merger
+                        .file
+                        .apply(&mut merger.pages, body)
+                        .map_err(no_room)?
+                        .ok_or_else(malformed)?;
+                } else {
+                    // No change of a key follows a correction that counts.
+                    body.clone_into(&mut value);
+                }
+            }
+            if !items.has_more_of(&item[0]) {
+                merger.batch_bytes += key.len() + value.len();
+                let decoded = Value::decode(&value).ok_or_else(malformed)?;
+                if Value::lacks_siblings(&value) {
+                    merger.output.omit(Lacks::Siblings.of(entry.bucket, key))?;
+                }
+                merger.write_key(key, decoded)?;
                 merger.drop_pages();
-            } else if op == Op::Page {
-                merger
-                    .file
-                    .apply(&mut merger.pages, body)
-                    .map_err(no_scratch)?
-                    .ok_or_else(malformed)?;
-            } else {
-                // No change of a key follows a correction that counts.
-                body.clone_into(&mut value);
+                value.clear();
             }
         }
-        if !items.has_more_of(&item[0]) {
-            merger.batch_bytes += key.len() + value.len();
-            let decoded = Value::decode(&value).ok_or_else(malformed)?;
-            if Value::lacks_siblings(&value) {
-                merger.output.omit(Lacks::Siblings.of(entry.bucket, key))?;
-            }
-            merger.write_key(key, decoded)?;
-            merger.drop_pages();
-            value.clear();
+        merger.flush()?;
+        for empty in &outline.buckets {
+            merger.output.write(empty, Part::ONLY, &[])?;
         }
+        merger.output.finish()
     }
-    merger.flush()?;
-    for empty in &outline.buckets {
-        merger.output.write(empty, Part::ONLY, &[])?;
-    }
-    merger.output.finish()
 }
 
 impl Outline {
@@ -153,7 +186,9 @@ impl Outline {
             Op::End => {}
             Op::Change | Op::Correction | Op::NewPages | Op::Page => {
                 let (bucket, name) = self.selected.as_ref().ok_or_else(no_bucket)?;
-                let (mut order, mut payload) = (Vec::new(), vec![record.op as u8]);
+                // The default bucket comes first.
+                let mut order = vec![u8::from(name != DEFAULT_BUCKET)];
+                let mut payload = vec![record.op as u8];
                 put_bytes(&mut order, name.as_bytes());
                 order.extend(slot_of(*bucket, record.key).to_be_bytes());
                 order.extend_from_slice(record.key);
@@ -181,7 +216,7 @@ impl Outline {
 
 impl<'a> Entry<'a> {
     fn of([order, payload]: &'a Item) -> Option<Self> {
-        let (mut order, mut body) = (&order[..], &payload[..]);
+        let (mut order, mut body) = (order.get(1..)?, &payload[..]);
         let bucket = str::from_utf8(take_bytes(&mut order)?).ok()?;
         let (slot, key) = order.split_first_chunk()?;
         let (op, position) = (Op::of(*body.split_off_first()?)?, take_number(&mut body)?);
@@ -201,7 +236,9 @@ impl<W: Write> Merger<W> {
                 let count = u64::from_le_bytes(*count);
                 for number in 1..=count {
                     self.pages.version_of(number).ok_or_else(|| self.incomplete(key))?;
-                    let value = self.file.read(&self.pages, number).map_err(no_scratch)?;
+                    let value = self.file.read(&self.pages, number);
+                    let value =
+                        value.map_err(|error| cannot_keep(&self.host, &self.folder, &error))?;
                     let stored = Stored::of(key, Version { value, ..version.clone() });
                     self.output.write(&self.bucket, Part { number, count }, &[stored])?;
                 }
@@ -215,7 +252,8 @@ impl<W: Write> Merger<W> {
     fn write_paged(&mut self, key: &[u8], head: &Version) -> Result<(), Failure> {
         let kind = head.kind.as_deref().and_then(Kind::from_name);
         let kind = kind.ok_or_else(|| self.incomplete(key))?;
-        let (mut parts, mut next) = (Buffer::new(&self.host), Some(Bytes::new()));
+        let (mut parts, mut next) =
+            (Buffer::in_folder(&self.host, self.folder.clone()), Some(Bytes::new()));
         while let Some(cursor) = next {
             let pages =
                 &mut |number: u64| self.file.read(&self.pages, number).ok().map(Bytes::from);

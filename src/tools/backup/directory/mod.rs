@@ -13,7 +13,7 @@
 
 mod delta;
 pub(crate) mod listing;
-mod merge;
+pub(super) mod merge;
 pub(super) mod pages;
 pub(super) mod records;
 mod sort;

@@ -6,7 +6,7 @@
 //! At the end of a chain, a key has its last `Correction` after the last `Cut`, or else its last
 //! `Change`. Records before a `Reset` of the key's slot do not count.
 
-use std::io::{self, BufReader, BufWriter};
+use std::io::{self, BufReader, BufWriter, Read};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -46,7 +46,8 @@ pub(crate) enum Op {
     Change = 5,
     /// Voids all earlier corrections.
     Cut = 6,
-    /// The [`Value`] at the cut, of a key that a consensus log has written since.
+    /// The [`Value`] of a key in this point only: a damaged collection, or, from releases up to
+    /// 0.1.5, a key that a consensus log has written since the cut.
     Correction = 7,
     /// Drops the pages of the key. The body names the anchor of those that follow.
     NewPages = 8,
@@ -220,7 +221,8 @@ pub(crate) fn read_chain(
     let mut before = None;
     for &point in chain {
         let path = folder.join(point.name());
-        read_file(host, &path, &link(point, before), take).map_err(|why| {
+        let file = host.files.open(&path, Access::Read).map_err(Damage::from);
+        file.and_then(|file| read_point(file, &link(point, before), take)).map_err(|why| {
             Failure::Failed(format!("{}: {why}{}", path.display(), advice(before)))
         })?;
         before = Some(point);
@@ -228,13 +230,12 @@ pub(crate) fn read_chain(
     Ok(())
 }
 
-fn read_file(
-    host: &Host,
-    path: &Path,
+/// Passes on the records of one restore point, which must end with `link`.
+pub(crate) fn read_point(
+    file: impl Read,
     link: &[u8],
     take: &mut dyn FnMut(Record<'_>) -> io::Result<()>,
 ) -> Result<(), Damage> {
-    let file = host.files.open(path, Access::Read)?;
     let (mut frames, mut is_linked) = (FrameReader::new(BufReader::new(file))?, false);
     while let (Kind::Continuous, payload) = frames.read()? {
         let (mut rest, mut key): (&[u8], &[u8]) = (&payload, &[]);

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::path::Path;
 
 use crate::tools::host::{File, Host, ReaderAt};
 
@@ -29,8 +30,8 @@ pub(super) struct Sorted<'a> {
 }
 
 impl Sorter {
-    pub(super) fn new(host: &Host, run_bytes: usize) -> io::Result<Self> {
-        let file = host.files.temporary(&host.files.temporary_folder())?;
+    pub(super) fn new(host: &Host, folder: &Path, run_bytes: usize) -> io::Result<Self> {
+        let file = host.files.temporary(folder)?;
         Ok(Self { file, ends: Vec::new(), items: Vec::new(), bytes: 0, run_bytes })
     }
 
@@ -103,7 +104,8 @@ mod tests {
     #[test]
     fn many_runs_give_the_order_of_a_stable_sort() {
         let mut items: Vec<Item> = (0..250_u8).rev().map(|it| [vec![it % 7], vec![it]]).collect();
-        let mut sorter = Sorter::new(&test_host(), 1_000).unwrap();
+        let host = test_host();
+        let mut sorter = Sorter::new(&host, &host.files.temporary_folder(), 1_000).unwrap();
         for item in &items {
             sorter.push(item.clone()).unwrap();
         }

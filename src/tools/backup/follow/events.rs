@@ -1,4 +1,4 @@
-//! Records the keys in the replies to CHANGES and `SNAPSHOT_CHANGES`.
+//! Records the keys in the replies to CHANGES.
 
 use peerage_client::Answer;
 use serde::Deserialize;
@@ -7,12 +7,12 @@ use serde_json::value::RawValue;
 use super::recorder::Recorder;
 use crate::tools::backup::directory::records::{Op, Value};
 use crate::tools::backup::omission::Lacks;
-use crate::tools::backup::snapshots::{Placement, absent_keys};
+use crate::tools::backup::snapshots::Placement;
 use crate::tools::failure::Failure;
 use crate::tools::pages::{Stored, Version};
 use crate::tools::text;
 
-/// An event, a former value, or a sibling of one of those.
+/// An event, or one of its siblings.
 #[derive(Deserialize)]
 struct Item {
     /// Only in a reset.
@@ -28,26 +28,31 @@ struct Item {
     siblings: Vec<Self>,
 }
 
-/// Writes the keys of a reply as changes or as corrections, and returns their number.
+/// What a reply had.
+#[derive(Default)]
+pub(super) struct Recorded {
+    pub(super) keys: u64,
+    pub(super) bytes: u64,
+    pub(super) has_reset: bool,
+}
+
 pub(super) fn record(
     recorder: &mut Recorder<'_>,
     bucket: Placement<'_>,
-    op: Op,
     answer: &Answer,
-) -> Result<u64, Failure> {
-    let list = answer.raw(if op == Op::Change { "events" } else { "items" });
-    let items: Vec<Item> = serde_json::from_str(list.map_or("", RawValue::get))
-        .map_err(|error| Failure::unreadable(error.to_string()))?;
-    let absent = if op == Op::Change { Ok(Vec::new()) } else { absent_keys(answer) };
-    let absent = absent.map_err(Failure::unreadable)?;
+) -> Result<Recorded, Failure> {
+    let list = answer.raw("events").map_or("", RawValue::get);
+    let items: Vec<Item> =
+        serde_json::from_str(list).map_err(|error| Failure::unreadable(error.to_string()))?;
     let is_base64 = answer.text("encoding").as_deref() == Some("base64");
-    let mut count = absent.len() as u64;
-    if count > 0 || !items.is_empty() {
+    let mut recorded = Recorded { bytes: list.len() as u64, ..Recorded::default() };
+    if !items.is_empty() {
         recorder.select(bucket.name, bucket.bucket.is_single_partition())?;
     }
     for mut item in items {
         if let Some(slots) = &item.slots {
             recorder.write(Op::Reset, &[], slots.get().as_bytes())?;
+            recorded.has_reset = true;
         } else {
             let key = decoded(std::mem::take(&mut item.key), is_base64)?;
             let body = if item.siblings.iter().any(|it| it.head.is_some()) {
@@ -56,14 +61,12 @@ pub(super) fn record(
             } else {
                 item.into_value(is_base64)?.encode()
             };
-            recorder.write(op, &key, &body)?;
-            count += 1;
+            recorder.write(Op::Change, &key, &body)?;
+            recorded.keys += 1;
         }
     }
-    for key in absent {
-        recorder.write(op, &key, &Value::Gone.encode())?;
-    }
-    Ok(count)
+    (recorder.on_reply)(recorder.keys.total());
+    Ok(recorded)
 }
 
 impl Item {

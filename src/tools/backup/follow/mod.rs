@@ -1,6 +1,6 @@
 //! Keeps a directory current, with full backups and increments.
 //!
-//! An increment is the change feed, corrected by snapshots, so the nodes store nothing for it.
+//! An increment is the change feed up to a cut, so the nodes store nothing for it.
 //!
 //! Any failure may pass, so it is tried again. The exceptions are a directory that another backup
 //! has locked, and wrong settings that show before the cluster has first been reached.
@@ -8,8 +8,9 @@
 //! | where | what |
 //! | --- | --- |
 //! | here | the schedule and the retries |
-//! | `capture` | reading one restore point, and why its transactions are whole |
-//! | `events`, `collections` | its keys; the pages of its large collections |
+//! | `capture` | the steps of reading one restore point |
+//! | `feeds`, `events`, `collections` | its change feeds; their keys; the pages of its large collections |
+//! | `single` | one such point as an ordinary backup |
 //! | `recorder`, `copies`, `count` | writing its records; the pages they build on; their keys |
 //! | `keeper` | resuming, committing and the retention |
 //! | `clocks`, `metrics` | dates and ages; the file for Prometheus |
@@ -20,9 +21,11 @@ mod collections;
 mod copies;
 mod count;
 mod events;
+mod feeds;
 mod keeper;
 mod metrics;
 mod recorder;
+pub(super) mod single;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -33,7 +36,7 @@ use super::directory::records::{Op, link};
 use super::omission::{self, Omission};
 use super::output::{cannot_write, json};
 use super::snapshots::Stop;
-use super::status::{self, Status};
+use super::status::Status;
 use super::verify::Header;
 use crate::tools::client::Client;
 use crate::tools::failure::Failure;
@@ -41,15 +44,13 @@ use crate::tools::host::Host;
 use crate::tools::text::{counted, utc};
 use capture::Capture;
 use clocks::{Ages, Readings, SKEW_MS_MAX};
+use feeds::Feeds;
 use keeper::Keeper;
 use metrics::Metrics;
 use recorder::Recorder;
 
 /// Nodes remember only recent changes, so the feeds are read this often whatever the interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// The attempts in a row that may be overtaken before that counts as a failure.
-const ATTEMPTS_MAX: u32 = 16;
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
 const FAILURE_PAUSE_MAX: Duration = Duration::from_mins(5);
 
@@ -165,51 +166,33 @@ impl ContinuousBackup<'_> {
         }
     }
 
-    /// Repeats a step through the failures of the cluster, each time on another node. Returns the
-    /// cluster's time before and after the attempt that succeeded.
+    /// Repeats a step through the failures of the cluster. Returns the cluster's time before and
+    /// after the attempt that succeeded.
     fn persist<'a>(
         &self,
         capture: &mut Capture<'a>,
         step: fn(&mut Capture<'a>) -> Result<(), Stop>,
     ) -> Result<(u64, u64), Failure> {
-        let attempt = |capture: &mut Capture<'a>| -> Result<(u64, u64), Stop> {
-            let started_ms = status::of_cluster(capture.client, capture.cluster)?.time_ms();
-            step(capture)?;
-            // The clock is rounded down, and the point must have no write that is later.
-            Ok((started_ms, status::confirm(capture.client, capture.cluster)?.time_ms() + 1))
-        };
-        let (mut attempts, mut has_warned) = (0, false);
+        let mut has_warned = false;
         loop {
-            attempts += 1;
-            let stop = match attempt(capture) {
+            let why = match capture.persist(step) {
                 Ok(times) => {
                     if has_warned {
                         capture.client.host.note("backup: the cluster answers again");
                     }
                     return Ok(times);
                 }
-                Err(Stop::Failed(why)) if capture.recorder.is_broken => return Err(why),
-                Err(stop) => stop,
-            };
-            capture.client.change_node();
-            let why = match stop {
-                Stop::SnapshotLost if attempts < ATTEMPTS_MAX => {
-                    capture.client.pause(RETRY_PAUSE * attempts);
-                    continue;
-                }
-                Stop::SnapshotLost => {
-                    String::from("a partition has no majority, or leaders or buckets keep changing")
-                }
-                Stop::Failed(why) => why.to_string(),
-                Stop::SnapshotFailed(why) => why,
+                Err(Stop::Failed(why)) if capture.feeds.recorder.is_broken => return Err(why),
+                Err(stop) => stop.reason(),
             };
             if self.once {
                 return Err(Failure::Failed(why));
             }
-            capture.recorder.metrics = None;
+            capture.client.change_node();
+            capture.feeds.recorder.metrics = None;
             warn_of_retry(&capture.client.host, &why);
             capture.client.pause(FAILURE_PAUSE);
-            (attempts, has_warned) = (0, true);
+            has_warned = true;
         }
     }
 }
@@ -301,33 +284,32 @@ impl<'a> Follower<'a> {
         keeper.prune(&old)?;
         let full_every_ms = settings.full_every_ms.min(settings.keep_ms);
         let mut draft = keeper.begin(&|full| full.time_ms.abs_diff(now_ms) >= full_every_ms)?;
-        let mut capture = Capture {
-            client,
+        let feeds = Feeds {
             recorder: Recorder::new(host, &draft.file, &mut draft.chain)?,
-            feeds: &mut keeper.state.feeds,
+            positions: &mut keeper.state.feeds,
             partitions: status.partitions,
             cluster: &status.cluster,
-            damaged: BTreeSet::new(),
         };
+        let mut capture = Capture::new(client, feeds);
         let is_full = draft.before.is_none();
         if is_full {
             let version = String::from(env!("CARGO_PKG_VERSION"));
             let header = Header { version, cluster: status.cluster.clone(), started_ms: now_ms };
-            capture.recorder.write(Op::Header, &[], &json(&header))?;
-            capture.recorder.metrics = (!self.has_failed).then_some(&self.metrics);
+            capture.feeds.recorder.write(Op::Header, &[], &json(&header))?;
+            capture.feeds.recorder.metrics = (!self.has_failed).then_some(&self.metrics);
         }
         let left = || due.saturating_sub(host.clock.now());
         while !is_full && left() > POLL_INTERVAL {
             capture.client.pause(POLL_INTERVAL);
-            settings.persist(&mut capture, |capture| capture.catch_up().map(drop))?;
+            settings.persist(&mut capture, Capture::catch_up)?;
         }
         capture.client.pause(left());
         let (started_ms, cluster_ms) = settings.persist(&mut capture, Capture::attempt)?;
         let readings = Readings { cluster_ms, host_ms: host.clock.unix_ms() + 1 };
         let time_ms = readings.date_after(keeper.listing.points.last());
         let point = Point { number: keeper.listing.newest() + 1, time_ms, is_full };
-        let (keys, damaged) = (capture.recorder.keys.total(), capture.damaged.len());
-        let omitted = std::mem::take(&mut capture.recorder.omitted);
+        let (keys, damaged) = (capture.feeds.recorder.keys.total(), capture.damaged.len());
+        let omitted = std::mem::take(&mut capture.feeds.recorder.omitted);
         capture.finish(&link(point, draft.before))?;
         let bytes = draft.file.size().map_err(cannot_write)?;
         keeper.commit(draft, point)?;

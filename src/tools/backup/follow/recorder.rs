@@ -26,6 +26,10 @@ pub(super) struct Recorder<'a> {
     pub(super) keys: KeyCount,
     /// Told of each record of a full backup, unless an attempt has failed.
     pub(super) metrics: Option<&'a Metrics<'a>>,
+    /// Told the number of keys so far, after each reply of a feed.
+    pub(super) on_reply: &'a dyn Fn(u64),
+    /// Whether it warns of what it leaves out.
+    pub(super) warns: bool,
     /// Whether a write has failed, so that the file may lack a record.
     pub(super) is_broken: bool,
     /// What this point has left out.
@@ -68,6 +72,8 @@ impl<'a> Recorder<'a> {
             chain,
             keys: KeyCount::default(),
             metrics: None,
+            on_reply: &|_| {},
+            warns: true,
             is_broken: false,
             omitted: BTreeSet::new(),
         })
@@ -90,6 +96,7 @@ impl<'a> Recorder<'a> {
     /// Notes that the next record lacks something, and warns of it once.
     pub(super) fn omit(&mut self, omission: Omission) {
         if self.omitted.insert(omission.clone())
+            && self.warns
             && let Err(why) = omission::require_none(&BTreeSet::from([omission]))
         {
             self.host.note(&format!("backup: warning: {why}"));

@@ -1,6 +1,7 @@
 //! Turns a backup into an RDB file. A collection in parts waits in a temporary file for its last.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
@@ -9,7 +10,7 @@ use peerage_core::api::collection::Kind;
 use peerage_core::redis::rdb::{FileWriter, ValueWriter};
 
 use super::{RdbExport, database};
-use crate::tools::backup::job::Written;
+use crate::tools::backup::omission::{Lacks, Omission};
 use crate::tools::backup::verify::{Block, Reader};
 use crate::tools::export::{Omissions, losing_siblings};
 use crate::tools::failure::Failure;
@@ -20,7 +21,7 @@ use crate::tools::text::{counted, printable_cut};
 
 pub(super) struct Converter<'a, W> {
     export: &'a RdbExport<'a>,
-    written: &'a Written,
+    omitted: &'a BTreeSet<Omission>,
     out: FileWriter<W>,
     /// The collection whose next part is due, with its bytes so far.
     open: Option<(ValueWriter, File)>,
@@ -42,11 +43,11 @@ pub(crate) struct Counts {
 impl<'a, W: Write> Converter<'a, W> {
     pub(super) fn new(
         export: &'a RdbExport<'a>,
-        written: &'a Written,
+        omitted: &'a BTreeSet<Omission>,
         out: W,
     ) -> Result<Self, Failure> {
         let out = FileWriter::new(out).map_err(Failure::output)?;
-        Ok(Self { export, written, out, open: None, counts: Counts::default() })
+        Ok(Self { export, omitted, out, open: None, counts: Counts::default() })
     }
 
     pub(super) fn run(mut self, backup: &File) -> Result<Counts, Failure> {
@@ -136,8 +137,8 @@ impl<'a, W: Write> Converter<'a, W> {
     }
 
     fn count_siblings(&mut self, bucket: &str, record: &Stored) {
-        let (large, key) = (&self.written.without_siblings, &record.key);
-        let lost = if !large.is_empty() && large.contains(&(bucket.to_owned(), key.clone())) {
+        let (large, key) = (self.omitted, &record.key);
+        let lost = if !large.is_empty() && large.contains(&Lacks::Siblings.of(bucket, key)) {
             String::from("the siblings")
         } else if let count @ 1.. = losing_siblings(record) {
             counted(count, "sibling")

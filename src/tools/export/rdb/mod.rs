@@ -14,6 +14,7 @@ use peerage_core::hash::DEFAULT_BUCKET;
 
 use super::Omissions;
 use crate::tools::backup::job::Job;
+use crate::tools::backup::omission::Lacks;
 use crate::tools::client::{Client, ReadLevel};
 use crate::tools::failure::Failure;
 use crate::tools::host::Host;
@@ -64,16 +65,17 @@ impl RdbExport<'_> {
         };
         let mut backup =
             self.host.files.temporary(&self.folder).map_err(|why| self.no_room(&why))?;
-        let written = job.write_file(client, &backup)?;
-        if written.damaged > 0 {
+        let omitted = job.write(client, &backup)?.omitted;
+        let damaged = omitted.iter().filter(|it| it.lacks == Lacks::Collection).count();
+        if damaged > 0 {
             return Err(Failure::Damaged(format!(
                 "the cluster has {}; `peerage salvage` copies what is left of one",
-                counted(written.damaged, "damaged collection")
+                counted(damaged, "damaged collection")
             )));
         }
         backup.rewind().map_err(|why| self.no_room(&why))?;
         let out = BufWriter::with_capacity(BUFFER_BYTES, out);
-        let counts = Converter::new(self, &written, out)?.run(&backup)?;
+        let counts = Converter::new(self, &omitted, out)?.run(&backup)?;
         if counts.with_siblings > 0 {
             let keys = counted(counts.with_siblings, "key");
             (self.warn)(&format!("left out the siblings of {keys}; each has what a read shows"));

@@ -1,145 +1,80 @@
-//! One cut through the snapshots of many partitions, which divides no transaction.
+//! The snapshots that keep the pages of large collections as they were at a backup's cut.
 //!
-//! *Aligning* moves a snapshot to the present, if its partition has no intent. It is then *calm*
-//! until its log prepares or commits a transaction across partitions. A reader aligns all its
-//! snapshots, and then confirms that all are still calm. So all were calm at one instant, at which
-//! no transaction was half applied, and each has exactly the transactions of that instant.
-//!
-//! Coordinators pause meanwhile, but only so that the reader succeeds soon. Safety needs no timer.
+//! Opening a snapshot takes a round of its log, and perhaps an election. So a backup opens them
+//! beforehand, and *aligns* them with one broadcast while the writers pause. A leader may be ahead
+//! of its replicas, so the backup's barrier includes the last write of each snapshot.
 
-use super::{Former, Snapshot, Snapshots};
-use crate::api::{CutQuestion, CutStep};
+use super::{Extent, Former, Snapshot, Snapshots};
 use crate::causality::Dot;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
 
-/// What a snapshot of a cut knows besides its keys.
-#[derive(Debug, Default)]
+/// What a snapshot of a cut knows besides its pages.
+#[derive(Debug)]
 pub(crate) struct Member {
     cut: u64,
-    /// The last write of the newest round, unless that has left an intent open.
-    settled: Option<Dot>,
-    /// The newest attempt to align the snapshot. A delayed earlier attempt must not move it again.
-    attempt: u64,
-    is_calm: bool,
+    /// The last write of the newest round.
+    pub(super) newest: Dot,
+    /// A delayed duplicate of the broadcast must not move the snapshot again.
+    is_aligned: bool,
 }
 
 impl Member {
     pub(crate) fn of(cut: u64) -> Self {
-        Self { cut, ..Self::default() }
+        Self { cut, newest: Dot::default(), is_aligned: false }
     }
 }
 
 impl Snapshots {
-    /// Notes what a round has done: its last write unless it has left an intent open, and whether
-    /// it has changed the ledger, as every commit across partitions does.
-    pub(crate) fn note_intents(
-        &mut self,
-        partition: PartitionId,
-        settled: Option<Dot>,
-        changes_ledger: bool,
-    ) {
-        let open = self.open.get_mut(&partition).into_iter().flatten();
-        for member in open.filter_map(Snapshot::member) {
-            member.settled = settled;
-            member.is_calm &= settled.is_some() && !changes_ledger;
-        }
-    }
-
-    /// Takes a step with the snapshots of a cut. Returns the ids of those for which it succeeded.
-    pub(crate) fn answer(&mut self, question: CutQuestion) -> Vec<u64> {
-        let mut ids = Vec::new();
+    /// Moves the snapshots of a cut to the present.
+    pub(crate) fn align(&mut self, cut: u64) {
         for snapshot in self.open.values_mut().flatten() {
-            self.bytes -= snapshot.bytes();
-            ids.extend(snapshot.take_step(question).then_some(snapshot.id));
-            self.bytes += snapshot.bytes();
-        }
-        ids
-    }
-
-    /// The last write that each snapshot of a cut includes.
-    pub(crate) fn last_writes(&self, cut: u64) -> Vec<(PartitionId, Dot)> {
-        let mut writes = Vec::new();
-        for (&partition, open) in &self.open {
-            for snapshot in open {
-                if matches!(&snapshot.extent, super::Extent::Cut(member) if member.cut == cut) {
-                    writes.extend(snapshot.position.map(|(last, _)| (partition, last)));
-                }
-            }
-        }
-        writes
-    }
-}
-
-impl Snapshot {
-    fn member(&mut self) -> Option<&mut Member> {
-        if let super::Extent::Cut(member) = &mut self.extent { Some(member) } else { None }
-    }
-
-    fn take_step(&mut self, CutQuestion { cut, step }: CutQuestion) -> bool {
-        let Some(member) = self.member().filter(|member| member.cut == cut) else { return false };
-        match step {
-            CutStep::Align(_) | CutStep::Confirm(_) if planted(Bug::CutNotAligned) => true,
-            CutStep::Align(attempt) if attempt > member.attempt => {
-                (member.attempt, member.is_calm) = (attempt, member.settled.is_some());
-                let Some(last) = member.settled else { return false };
+            if let Snapshot { extent: Extent::Cut(member), position: Some(position), .. } = snapshot
+                && member.cut == cut
+                && !member.is_aligned
+            {
                 sometimes!("a snapshot was moved to a cut");
-                self.position = self.position.map(|(_, entry)| (last, entry));
-                self.former = Some(Former::default());
-                true
+                member.is_aligned = true;
+                position.0 = member.newest;
+                self.bytes -= snapshot.bytes();
+                snapshot.former = Some(Former::default());
             }
-            CutStep::Align(attempt) | CutStep::Confirm(attempt) => {
-                member.is_calm && attempt == member.attempt
-            }
-            CutStep::Barrier | CutStep::Repair => self.position.is_some(),
-            CutStep::Unchanged(bucket) => self
-                .former
-                .as_ref()
-                .is_some_and(|former| former.order.iter().all(|key| key.bucket != bucket)),
         }
+    }
+
+    /// The id of each snapshot of a cut, with its partition and the last write that it includes.
+    pub(crate) fn of_cut(&self, cut: u64) -> impl Iterator<Item = (u64, (PartitionId, Dot))> {
+        self.open.iter().flat_map(move |(&partition, open)| {
+            let is_member =
+                move |it: &&Snapshot| matches!(&it.extent, Extent::Cut(own) if own.cut == cut);
+            let members = open.iter().filter(is_member);
+            members.filter_map(move |it| Some((it.id, (partition, it.position?.0))))
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Extent;
     use super::*;
     use crate::causality::Object;
-    use crate::hash::{BucketId, Key};
+    use crate::hash::Key;
     use crate::shard::protocol::consensus::{Ballot, EntryId};
     use crate::time::Mono;
 
     const PARTITION: PartitionId = PartitionId(0);
 
-    fn write(snapshots: &mut Snapshots, leaves_intent: bool, commits: bool) {
-        let position = (Dot::default(), EntryId { ballot: Ballot::default(), index: 1 });
-        let replaced = [(Key::plain("k"), Object::default())].into();
-        snapshots.end_round(PARTITION, position, &replaced, usize::MAX);
-        snapshots.note_intents(PARTITION, (!leaves_intent).then_some(position.0), commits);
-    }
-
-    fn passes(snapshots: &mut Snapshots, step: CutStep) -> bool {
-        snapshots.answer(CutQuestion { cut: 3, step }) == [7]
-    }
-
     #[test]
-    fn an_intent_or_a_commit_spoils_a_cut_and_a_delayed_attempt_does_not_move_it() {
-        let snapshots = &mut Snapshots::default();
+    fn a_snapshot_of_a_cut_moves_once_and_keeps_no_keys() {
+        let mut snapshots = Snapshots::default();
         snapshots.open(PARTITION, 7, Extent::Cut(Member::of(3)), Mono(0));
-        write(snapshots, true, false);
-        assert!(!passes(snapshots, CutStep::Align(1)));
-        for (attempt, prepares, commits) in [(2, true, false), (3, false, true), (4, false, false)]
-        {
-            write(snapshots, false, false);
-            assert!(passes(snapshots, CutStep::Align(attempt)));
-            assert!(passes(snapshots, CutStep::Unchanged(BucketId::default())));
+        let dot = |seq| Dot { seq, ..Dot::default() };
+        for (seq, cut, included) in [(1, 9, 1), (2, 9, 1), (3, 3, 3), (4, 3, 3)] {
+            let position = (dot(seq), EntryId { ballot: Ballot::default(), index: seq });
+            let replaced = [(Key::plain("k"), Object::default())].into();
+            snapshots.end_round(PARTITION, position, &replaced, usize::MAX);
             assert_eq!(snapshots.bytes, 0);
-            write(snapshots, prepares, commits);
-            write(snapshots, false, false);
-            assert_eq!(passes(snapshots, CutStep::Confirm(attempt)), attempt == 4);
+            snapshots.align(cut);
+            assert!(snapshots.of_cut(3).eq([(7, (PARTITION, dot(included)))]));
         }
-        assert!(!passes(snapshots, CutStep::Align(3)));
-        assert!(!passes(snapshots, CutStep::Unchanged(BucketId::default())));
     }
 }

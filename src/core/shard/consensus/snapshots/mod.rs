@@ -7,8 +7,7 @@
 //! Invariant: a snapshot has seen every entry since it was opened, or it is dropped. A snapshot
 //! never makes a write fail: a snapshot that outgrows its memory fails instead.
 //!
-//! Because a backup uses an ordinary scan, it still gets plain writes from a quorum. It reads large
-//! collections with a cursor (`api/collection/parts.rs`).
+//! A backup keeps only pages in them (`cut.rs`), and takes the keys from the change feed.
 
 mod cut;
 
@@ -46,7 +45,7 @@ pub(crate) struct Snapshots {
 #[derive(Debug)]
 pub(super) enum Extent {
     All,
-    /// All keys, as a part of a cut.
+    /// The pages of all keys, but not the keys themselves.
     Cut(Member),
     Bucket(BucketId),
     /// One key, with its large collection, if it had one. The snapshot keeps no other pages.
@@ -133,6 +132,10 @@ impl Snapshots {
         for snapshot in self.open.get_mut(&partition).into_iter().flatten() {
             let since = snapshot.position.map(|(since, _)| since);
             snapshot.position = Some((since.unwrap_or(last), entry));
+            if let Extent::Cut(member) = &mut snapshot.extent {
+                member.newest = last;
+                continue;
+            }
             for (key, object) in replaced {
                 if since.is_some()
                     && snapshot.covers(key)

@@ -1,5 +1,5 @@
-//! Takes the questions about a backup's cut to the snapshots of every shard, and pauses
-//! transactions across partitions meanwhile (`consensus/snapshots/cut.rs`).
+//! The requests with which a backup finds its cut (`replication/cut/`), and learns from every shard
+//! what its change feeds must deliver to reach that cut.
 
 use crate::api::transaction::{Broadcast, Notice};
 use crate::api::{Command, CutQuestion, CutStep, Fault, Op, Request};
@@ -8,6 +8,7 @@ use crate::shard::consensus::Consensus;
 use crate::shard::features::changes::FeedBarrier;
 use crate::shard::features::{BroadcastOp, Redis};
 use crate::shard::protocol::Origin;
+use crate::shard::replication::cut::CutOp;
 
 /// If a request is about a cut, returns its question, its broadcast and its remaining time.
 #[inline]
@@ -26,12 +27,14 @@ pub(crate) fn begin(
     (question, broadcast, left_ms): (CutQuestion, &Broadcast, u32),
 ) -> Result<(), Fault> {
     cx.view.require_layout()?;
-    cx.operations.pause.on_step(question.step, cx.now.mono);
-    let snapshots = consensus.snapshots.answer(question);
-    if question.step == CutStep::Repair {
-        FeedBarrier::ask_for_missing(cx);
+    match question.step {
+        CutStep::Hold => return CutOp::hold(cx, origin, left_ms),
+        CutStep::Release => return CutOp::release(cx, origin, question.cut, left_ms),
+        CutStep::Align => consensus.snapshots.align(question.cut),
+        CutStep::Repair => FeedBarrier::ask_for_missing(cx),
+        CutStep::Barrier => {}
     }
-    let report = matches!(question.step, CutStep::Barrier | CutStep::Repair)
-        .then(|| FeedBarrier::report(cx, consensus.snapshots.last_writes(question.cut)));
+    let (snapshots, last_writes) = consensus.snapshots.of_cut(question.cut).unzip();
+    let report = FeedBarrier::report(cx, last_writes);
     BroadcastOp::begin_for_cut(cx, redis, origin, broadcast, left_ms, (snapshots, report))
 }

@@ -37,6 +37,8 @@ struct Required {
     /// Without the replicas whose disks hang.
     healthy: Joined,
     replicas: usize,
+    /// For each site, how many healthy replicas have reported, and how many it has.
+    sites: BTreeMap<String, (usize, usize)>,
 }
 
 /// The events of the cut and of some replicas.
@@ -51,13 +53,21 @@ struct Joined {
 struct Report {
     /// Keeps equal reports apart, because a broadcast collects a set.
     node: Option<NodeId>,
-    /// Each partition that the shard serves, with the number of its replicas.
-    clocks: Vec<(PartitionId, usize, PartitionClock)>,
+    site: String,
+    /// Each partition that the shard serves.
+    clocks: Vec<(PartitionId, Replicas, PartitionClock)>,
     /// The last write of each snapshot of the cut. No replica may have applied it yet.
     cut: Vec<(PartitionId, Dot)>,
     /// The buckets of which the shard has no key, although it has applied the writes in `cut`.
     empty: Vec<BucketId>,
     is_stalled: bool,
+}
+
+/// The number of replicas of a partition.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Replicas {
+    all: usize,
+    in_site: usize,
 }
 
 impl FeedBarrier {
@@ -69,8 +79,12 @@ impl FeedBarrier {
             .partitions
             .iter()
             .filter(|owned| owned.may(Duty::ServeFeed) && cx.view.serves(owned.id()));
-        let clocks = served
-            .map(|owned| (owned.id(), cx.view.replicas(owned.id()).len(), owned.clock().clone()));
+        let clocks = served.map(|owned| {
+            let nodes = cx.view.replicas(owned.id());
+            let near = nodes.iter().filter(|&&node| cx.view.site_of(node) == cx.view.own_site());
+            let replicas = Replicas { all: nodes.len(), in_site: near.count() };
+            (owned.id(), replicas, owned.clock().clone())
+        });
         let has_cut = cut.iter().all(|&(id, last)| {
             last.seq == 0
                 || cx.partitions.owned(id).is_some_and(|owned| owned.clock().contains(last))
@@ -82,7 +96,9 @@ impl FeedBarrier {
             has_cut && cx.partitions.iter().all(|owned| cx.table.count(owned.id(), bucket) == 0)
         });
         let is_stalled = cx.is(Condition::Stalled);
-        Report { node: cx.view.me(), clocks: clocks.collect(), cut, empty, is_stalled }.encode()
+        let site = String::from(cx.view.own_site_name());
+        Report { node: cx.view.me(), site, clocks: clocks.collect(), cut, empty, is_stalled }
+            .encode()
     }
 
     /// Asks the other replicas of this shard's partitions for the events that it lacks.
@@ -101,8 +117,9 @@ impl FeedBarrier {
             required.all.add_report(&clock);
             if !report.is_stalled {
                 required.healthy.add_report(&clock);
+                required.sites.entry(report.site.clone()).or_insert((0, replicas.in_site)).0 += 1;
             }
-            required.replicas = required.replicas.max(replicas);
+            required.replicas = required.replicas.max(replicas.all);
         }
         for (id, last) in report.cut {
             let required = self.partitions.entry(id).or_default();
@@ -123,6 +140,14 @@ impl FeedBarrier {
     pub fn is_complete(&self, partitions: u16) -> bool {
         let has_majority = |required: &Required| 2 * required.all.reports > required.replicas;
         (0..partitions).all(|id| self.partitions.get(&PartitionId(id)).is_some_and(has_majority))
+    }
+
+    /// Whether a majority of each site has reported, so that no write at `local` is missing.
+    pub fn has_every_site(&self) -> bool {
+        self.partitions.values().all(|required| {
+            let sites = required.sites.values().filter(|(reports, size)| 2 * reports > *size);
+            sites.map(|(_, size)| size).sum::<usize>() >= required.replicas
+        })
     }
 
     /// Whether the feed with this cursor has sent its snapshot and all the events.
@@ -168,6 +193,20 @@ mod tests {
     use crate::hash::Token;
     use crate::shard::protocol::changes::Position;
 
+    const THREE: Replicas = Replicas { all: 3, in_site: 3 };
+
+    #[test]
+    fn a_majority_of_all_replicas_does_not_stand_for_every_site() {
+        let mut barrier = FeedBarrier::default();
+        for (site, in_site) in [("eu", 3), ("eu", 3), ("eu", 3), ("us", 2), ("us", 2)] {
+            assert!(!barrier.is_complete(1) || !barrier.has_every_site());
+            let clocks =
+                vec![(PartitionId(0), Replicas { all: 5, in_site }, PartitionClock::new())];
+            barrier.add(&Report { site: site.into(), clocks, ..Report::default() }.encode());
+        }
+        assert!(barrier.has_every_site());
+    }
+
     #[test]
     fn a_cursor_passes_only_with_its_snapshot_the_events_of_a_majority_and_those_of_the_cut() {
         let (id, actor) = (PartitionId(0), Actor::new(NodeTag(1), 1));
@@ -184,7 +223,7 @@ mod tests {
             [(5, 0, 5, false), (3, 0, 5, true), (3, 7, 7, true)]
         {
             let cut = vec![(id, Dot { actor, seq: last })];
-            let report = Report { clocks: vec![(id, 3, upto(held))], cut, ..Report::default() };
+            let report = Report { clocks: vec![(id, THREE, upto(held))], cut, ..Report::default() };
             barrier.add(&report.encode()).unwrap();
             assert_eq!(barrier.is_complete(1), is_complete);
             assert!(barrier.is_passed_by(&cursor(needed, None)));
@@ -194,7 +233,7 @@ mod tests {
         // A stalled replica counts until the others are a majority.
         let mut barrier = FeedBarrier::default();
         for (held, is_stalled, needed) in [(9, true, 9), (5, false, 9), (3, false, 5)] {
-            let clocks = vec![(id, 3, upto(held))];
+            let clocks = vec![(id, THREE, upto(held))];
             barrier.add(&Report { clocks, is_stalled, ..Report::default() }.encode()).unwrap();
             assert!(barrier.is_passed_by(&cursor(needed, None)));
             assert!(!barrier.is_passed_by(&cursor(needed - 1, None)));

@@ -234,9 +234,9 @@ impl BroadcastOp {
         origin: Origin,
         broadcast: &Broadcast,
         left_ms: u32,
-        (snapshots, report): (Vec<u64>, Option<Bytes>),
+        (snapshots, report): (BTreeSet<u64>, Bytes),
     ) -> Result<(), Fault> {
-        let total = Total::Cut(snapshots.into_iter().collect(), report.into_iter().collect());
+        let total = Total::Cut(snapshots, [report].into());
         Self::relay(cx, redis, origin, broadcast, left_ms, |_, _| vec![total])
     }
 

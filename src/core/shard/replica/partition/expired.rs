@@ -1,12 +1,15 @@
 //! The keys that have expired and are not purged yet. The table counts them, and COUNT must not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::causality::Object;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 
 /// The memory of one key in bytes, with its share of the tree.
 const KEY_BYTES: usize = 28;
+/// The bounds on the keys of which it is remembered when they were added, in keys and milliseconds.
+const RECENT_MAX: usize = 8 * 1024;
+const RECENT_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct ExpiredKeys {
@@ -14,6 +17,10 @@ pub(crate) struct ExpiredKeys {
     counts: BTreeMap<(PartitionId, BucketId), u64>,
     /// When the last key was added, in milliseconds since the Unix epoch.
     latest_ms: u64,
+    /// The keys that were added last, each with the time of that.
+    recent: VecDeque<(u64, Token)>,
+    /// `recent` has all keys that were added after this time.
+    forgotten_ms: u64,
 }
 
 impl ExpiredKeys {
@@ -25,6 +32,19 @@ impl ExpiredKeys {
         self.keys.insert(token, place);
         *self.counts.entry(place).or_default() += 1;
         self.latest_ms = self.latest_ms.max(unix_ms);
+        self.recent.push_back((unix_ms, token));
+        while let Some(&(at_ms, _)) = self.recent.front()
+            && (self.recent.len() > RECENT_MAX || at_ms.saturating_add(RECENT_MS) < self.latest_ms)
+        {
+            self.recent.pop_front();
+            self.forgotten_ms = self.forgotten_ms.max(at_ms);
+        }
+    }
+
+    /// The keys that may have been alive at a recent time; `None` if that is too long ago.
+    pub(crate) fn added_after(&self, unix_ms: u64) -> Option<impl Iterator<Item = Token>> {
+        let later = self.recent.iter().filter(move |(at_ms, _)| *at_ms > unix_ms);
+        (self.forgotten_ms <= unix_ms).then_some(later.map(|&(_, token)| token))
     }
 
     #[inline]
@@ -101,6 +121,16 @@ mod tests {
             expired.on_put(&key, &Object { entries, ..Object::default() });
             assert_eq!(expired.contains(key.token), is_expired, "{expiry_ms}");
         }
+    }
+
+    #[test]
+    fn the_keys_added_after_a_time_are_complete_or_unknown() {
+        let mut expired = ExpiredKeys::default();
+        for at_ms in [10, 20, 15 + RECENT_MS] {
+            expired.insert(Token(at_ms), (PartitionId(0), BucketId(0)), at_ms);
+        }
+        let counts = [9, 10, 20].map(|at_ms| expired.added_after(at_ms).map(Iterator::count));
+        assert_eq!(counts, [None, Some(2), Some(1)]);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! When keys are examined for expiry, and how much may then be purged (`replication/expiry/`).
 
+use std::collections::BTreeSet;
+
 use super::expired::ExpiredKeys;
 use super::schedule::Schedule;
 use crate::api::convergent::runs::idle_resets;
@@ -33,6 +35,8 @@ pub(crate) struct ExpirySchedule {
     postponed_ms: u64,
     /// Tokens that are due by this time may have been postponed, and so have expired long before.
     overdue_until_ms: u64,
+    /// The tokens that were postponed without being examined.
+    skipped: BTreeSet<Token>,
     pub(crate) expired: ExpiredKeys,
 }
 
@@ -88,6 +92,7 @@ impl ExpirySchedule {
         };
         if is_gone {
             self.due.remove(token);
+            self.skipped.remove(&token);
         }
     }
 
@@ -117,6 +122,12 @@ impl ExpirySchedule {
         self.schedule(token, at_ms);
     }
 
+    /// Postpones a token that could not be examined.
+    pub(crate) fn skip(&mut self, token: Token, unix_ms: u64) {
+        self.postpone(token, unix_ms, EXPIRY_CHECK_MS);
+        self.skipped.insert(token);
+    }
+
     /// If the wall clock has gone back, examines again what was judged or postponed by it.
     pub(crate) fn follow_clock(&mut self, unix_ms: u64) {
         let mut tokens = self.expired.take_doubtful(unix_ms);
@@ -131,7 +142,7 @@ impl ExpirySchedule {
     }
 
     pub(crate) fn take_due(&mut self, unix_ms: u64) -> Option<Token> {
-        self.due.take_due(unix_ms)
+        self.due.take_due(unix_ms).inspect(|token| _ = self.skipped.remove(token))
     }
 
     /// When the next `Tick` is needed for purging.
@@ -147,7 +158,7 @@ impl ExpirySchedule {
 
     /// The tokens that should have been examined by this time.
     pub(crate) fn overdue(&self, unix_ms: u64) -> impl Iterator<Item = Token> {
-        self.due.due_by(unix_ms)
+        self.due.due_by(unix_ms).chain(self.skipped.iter().copied())
     }
 
     /// Leaves all tokens due, and checks again at `until` or after [`Self::resume`].

@@ -9,7 +9,7 @@ use crate::hash::PartitionId;
 use crate::ordering::OrderBy;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::cuts::{Collected, ReplicaState};
-use crate::shard::protocol::cut::Contents;
+use crate::shard::protocol::cut::{Contents, ExpiryState};
 use crate::shard::protocol::survey::Finding;
 use crate::shard::replication::read::survey::Survey;
 use crate::shard::view::{Quorum, ShardView};
@@ -18,6 +18,7 @@ use crate::shard::view::{Quorum, ShardView};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
     Changed,
+    Expiring,
     InDoubt,
     Different,
     NoMajority,
@@ -41,6 +42,7 @@ pub(super) struct Judgement {
     pub(super) obstacles: Vec<(Obstacle, PartitionId)>,
     /// The rest concerns only the partitions that are not calm.
     pub(super) has_changed: bool,
+    pub(super) expiry: ExpiryState,
     pub(super) stuck: Vec<PartitionId>,
     pub(super) in_doubt: Vec<(NodeId, PartitionId)>,
 }
@@ -50,20 +52,31 @@ pub(super) struct Judgement {
 struct Replica {
     node: NodeId,
     contents: Contents,
+    events: u64,
     is_in_doubt: bool,
     before: Option<ReplicaState>,
     class: usize,
 }
 
-/// With `is_atomic`, all reports are of one instant, so no previous collect is needed. With
-/// `joins_all`, replicas may differ, and the cut has whatever any of them has.
+/// What a collect must show besides a calm majority, or need not show.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Rules {
+    /// All reports are of one instant, so no previous collect is needed.
+    pub(super) is_atomic: bool,
+    /// Expired keys are only hidden, so no replica may have a write that could keep one alive.
+    pub(super) hides_expired: bool,
+    /// Replicas may differ, and the cut has whatever any of them has.
+    pub(super) joins_all: bool,
+}
+
 pub(super) fn judge(
     view: &ShardView,
     survey: &Survey,
     partitions: Range<u32>,
     previous: Option<&Collected>,
-    (is_atomic, joins_all): (bool, bool),
+    mut rules: Rules,
 ) -> Judgement {
+    rules.is_atomic |= planted(Bug::CutCollectsOnce);
     let ring_epoch = view.ring_epoch();
     let previous = previous.filter(|it| it.ring_epoch == ring_epoch && it.partitions == partitions);
     let replicas = Vec::with_capacity(partitions.len());
@@ -72,6 +85,7 @@ pub(super) fn judge(
         sources: Vec::new(),
         obstacles: Vec::new(),
         has_changed: previous.is_none(),
+        expiry: ExpiryState::Settled,
         stuck: Vec::new(),
         in_doubt: Vec::new(),
     };
@@ -86,16 +100,20 @@ pub(super) fn judge(
                 && members.contains(&node)
             {
                 let before = states.iter().find(|state| state.node == node).copied();
-                let (is_in_doubt, class) =
-                    (report.is_in_doubt, if joins_all { 0 } else { replicas.len() });
-                replicas.push(Replica { node, contents, is_in_doubt, before, class });
+                replicas.push(Replica {
+                    node,
+                    contents,
+                    events: report.events,
+                    is_in_doubt: report.is_in_doubt,
+                    before,
+                    class: if rules.joins_all { 0 } else { replicas.len() },
+                });
             }
         }
         classify(&mut replicas);
         found.collected.replicas.push(replicas.iter().map(Replica::state).collect());
-        let is_atomic = is_atomic || planted(Bug::CutCollectsOnce);
-        let all = joins_all.then(|| replicas.clone());
-        match keep_calm(&mut replicas, Quorum::majority(members).size(), is_atomic) {
+        let all = rules.joins_all.then(|| replicas.clone());
+        match keep_calm(&mut replicas, Quorum::majority(members).size(), rules) {
             Ok(()) => {
                 replicas = all.unwrap_or(replicas);
                 found.add_sources(view, (survey, partition), &mut replicas);
@@ -144,7 +162,10 @@ impl Judgement {
     fn add_obstacle(&mut self, obstacle: Obstacle, partition: PartitionId, replicas: &[Replica]) {
         self.obstacles.push((obstacle, partition));
         self.has_changed |= replicas.iter().any(|it| it.before.is_some() && !it.is_unchanged());
-        if obstacle != Obstacle::NoMajority && replicas.iter().all(Replica::is_unchanged) {
+        self.expiry = replicas.iter().map(|it| it.contents.expiry).fold(self.expiry, Ord::max);
+        if !matches!(obstacle, Obstacle::NoMajority | Obstacle::Expiring)
+            && replicas.iter().all(Replica::is_unchanged)
+        {
             self.stuck.push(partition);
         }
         let in_doubt = replicas.iter().filter(|replica| replica.is_in_doubt);
@@ -191,11 +212,7 @@ fn classify(replicas: &mut [Replica]) {
 }
 
 /// Leaves only the replicas of the calm majority, if there is one.
-fn keep_calm(
-    replicas: &mut Vec<Replica>,
-    majority: usize,
-    is_atomic: bool,
-) -> Result<(), Obstacle> {
+fn keep_calm(replicas: &mut Vec<Replica>, majority: usize, rules: Rules) -> Result<(), Obstacle> {
     if replicas.len() < majority {
         return Err(Obstacle::NoMajority);
     }
@@ -205,10 +222,22 @@ fn keep_calm(
     let mut classes = replicas.iter().map(|replica| replica.class);
     let class = classes.find(|&class| is_majority(&|it| it.class == class));
     let class = class.ok_or(Obstacle::Different)?;
-    let is_settled = |replica: &Replica| replica.class == class && !replica.is_in_doubt;
-    let is_calm = |replica: &Replica| is_settled(replica) && (is_atomic || replica.is_unchanged());
-    if !is_majority(&is_calm) {
-        return Err(if is_majority(&is_settled) { Obstacle::Changed } else { Obstacle::InDoubt });
+    let is_certain = |replica: &Replica| replica.class == class && !replica.is_in_doubt;
+    let is_settled = |it: &Replica| is_certain(it) && it.contents.expiry == ExpiryState::Settled;
+    let is_calm = |it: &Replica| is_settled(it) && (rules.is_atomic || it.is_unchanged());
+    if !is_majority(&is_certain) {
+        return Err(Obstacle::InDoubt);
+    } else if !is_majority(&is_settled) {
+        return Err(Obstacle::Expiring);
+    } else if !is_majority(&is_calm) {
+        return Err(Obstacle::Changed);
+    }
+    if rules.hides_expired {
+        let events = replicas.iter().filter(|it| it.class == class).map(|it| it.events).max();
+        // The open vote of a replica that is behind is open at its leader too, or decided.
+        if replicas.iter().any(|it| (Some(it.events), it.is_in_doubt) > (events, false)) {
+            return Err(Obstacle::InDoubt);
+        }
     }
     replicas.retain(is_calm);
     Ok(())
@@ -222,14 +251,22 @@ mod tests {
     fn replica(index: u8, clock: u64, (version, class): (u32, usize)) -> Replica {
         let node = NodeId([index; 16]);
         let (clock, is_exact, is_damaged) = (Some(clock), true, false);
-        let contents = Contents { version: 1, clock, keys: 1, is_exact, stored: 1, is_damaged };
+        let contents = Contents {
+            version: 1,
+            clock,
+            keys: 1,
+            is_exact,
+            stored: 1,
+            is_damaged,
+            expiry: ExpiryState::Settled,
+        };
         let before = Some(ReplicaState { node, version, class });
-        Replica { node, contents, is_in_doubt: false, before, class: index.into() }
+        Replica { node, contents, events: 1, is_in_doubt: false, before, class: index.into() }
     }
 
     fn calm(mut replicas: Vec<Replica>) -> Result<Vec<u8>, Obstacle> {
         classify(&mut replicas);
-        keep_calm(&mut replicas, 2, false)?;
+        keep_calm(&mut replicas, 2, Rules::default())?;
         Ok(replicas.iter().map(|replica| replica.node.0[0]).collect())
     }
 
@@ -243,6 +280,19 @@ mod tests {
         assert_eq!(calm(vec![first, changed, behind]), Err(Obstacle::Changed));
         let in_doubt = Replica { is_in_doubt: true, ..equal };
         assert_eq!(calm(vec![first, in_doubt, behind]), Err(Obstacle::InDoubt));
+    }
+
+    #[test]
+    fn expired_keys_are_not_hidden_while_a_minority_may_extend_their_ttls() {
+        let rules = Rules { hides_expired: true, ..Rules::default() };
+        let behind = replica(2, 6, (1, 2));
+        let (ahead, in_doubt) =
+            (Replica { events: 2, ..behind }, Replica { is_in_doubt: true, ..behind });
+        for (third, is_calm) in [(behind, true), (ahead, false), (in_doubt, false)] {
+            let mut replicas = vec![replica(0, 7, (1, 0)), replica(1, 7, (1, 1)), third];
+            classify(&mut replicas);
+            assert_eq!(keep_calm(&mut replicas, 2, rules).is_ok(), is_calm);
+        }
     }
 
     #[test]

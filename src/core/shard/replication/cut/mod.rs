@@ -1,4 +1,4 @@
-//! A *cut*: the keys of some buckets at one instant, for DBSIZE, KEYS and flushes at `strict`.
+//! A *cut*: the keys of some buckets at one instant, for DBSIZE, KEYS, flushes and backups.
 //!
 //! A *collect* is a survey in which each replica reports a version of the buckets, its clock and
 //! its number of keys. A partition is *calm* if a majority of its replicas
@@ -35,12 +35,15 @@
 //! * A flush takes the replicas' clocks, and stores them as the intents of a transaction. It commits
 //!   only if a further collect *confirms* that nothing has changed (`features/flush/atomic.rs`).
 //!   Full replicas cannot catch up, so while there are any it does without the first rule.
+//! * A backup has copied nearly everything before. It *holds* the pause while it reads the last
+//!   changes, and confirms the cut as it *releases* the writers (`tools/backup/cut.rs`).
 //!
 //! The alternative is to stop the replicas while they mark their state. But a mark may then have a
 //! write that is on no majority yet, which a read could miss after a later write has finished.
 
 mod calm;
 pub(crate) mod expired;
+mod instant;
 pub(crate) mod replica;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,16 +51,20 @@ use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
+use rand::RngExt as _;
+
 use super::holds::blame;
 use super::read::count::is_first_reachable;
 use super::read::scan::ScanOp;
 use super::read::survey::{Question, Survey};
 use crate::api::deadline::Deadline;
 use crate::api::transaction::Arrival;
-use crate::api::{Consistency, Fault, Op, Reply, Request, Variation};
+use crate::api::{Consistency, FUNCTIONS_BUCKET, Fault, Op, Reply, Request, Variation, databases};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId, Token};
-use crate::shard::calls::cuts::{Collected, Cut};
+use crate::limits::SCAN_TIMEOUT_MS;
+use crate::planted::{Bug, planted};
+use crate::shard::calls::cuts::{Collected, Cut, HeldCut};
 use crate::shard::calls::log_requests::{Continuation, submit};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Stragglers};
 use crate::shard::protocol::consensus::{Job, Task};
@@ -66,7 +73,8 @@ use crate::shard::protocol::survey::{Body, Subject};
 use crate::shard::protocol::{CallId, Message, Origin, Seq};
 use crate::shard::view::{Demand, Quorum};
 use crate::time::Mono;
-use calm::{Obstacle, Sources};
+use calm::{Obstacle, Rules, Sources};
+use instant::ExpiryTime;
 
 /// The collects after which writes to the buckets pause, and after which all writes do.
 const COLLECTS_BEFORE_PAUSE: u32 = 2;
@@ -94,8 +102,8 @@ pub(crate) struct CutOp {
     purpose: Purpose,
     buckets: Vec<BucketId>,
     began: Mono,
-    /// The time by which expiry is judged (`expired.rs`).
-    unix_ms: u64,
+    /// `None` if expired keys count like any others.
+    expiry: Option<ExpiryTime>,
     deadline: Deadline,
     stage: Stage,
     previous: Option<Arc<Collected>>,
@@ -124,6 +132,16 @@ enum Purpose {
     Flush,
     /// Answered with any count, or with `KeyInUse` if the cut does not hold any more.
     Confirm(Arrival),
+    /// Answered with the number of a [`HeldCut`]. Writes stay paused.
+    Hold,
+    /// Confirms a held cut, which has this id, and ends its pause.
+    Release(CallId),
+}
+
+impl Purpose {
+    fn confirms(&self) -> bool {
+        matches!(self, Self::Confirm(_) | Self::Release(_))
+    }
 }
 
 #[derive(Debug)]
@@ -253,6 +271,39 @@ impl CutOp {
         Self::start(cx, origin, Purpose::Confirm(flush), buckets, previous, left_ms);
     }
 
+    /// Finds a cut for a backup. It covers all buckets but the convergent ones.
+    pub(crate) fn hold(cx: &mut Context<'_>, origin: Origin, left_ms: u32) -> Result<(), Fault> {
+        let layout = cx.view.require_layout()?;
+        let listed = layout.buckets.by_name();
+        let names = listed.keys().map(String::as_str).chain([FUNCTIONS_BUCKET]);
+        let all: BTreeSet<_> = names.map(BucketId::named).chain(*databases()).collect();
+        let buckets: Vec<_> = all.into_iter().filter(|&it| !layout.is_convergent(it)).collect();
+        let previous = cx.cuts.last_collect(&buckets);
+        let left_ms = left_ms.min(cx.latency.request_timeout_ms(SCAN_TIMEOUT_MS));
+        Self::start(cx, origin, Purpose::Hold, buckets, previous, left_ms);
+        Ok(())
+    }
+
+    /// Checks that the buckets are still as at a held cut, and resumes the writers in any case.
+    pub(crate) fn release(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        number: u64,
+        left_ms: u32,
+    ) -> Result<(), Fault> {
+        let HeldCut { id, buckets, collected, .. } =
+            cx.cuts.take_held(number).ok_or_else(|| Fault::BadCursor {
+                text: String::from("this connection holds no such cut"),
+            })?;
+        if planted(Bug::BackupIgnoresWriters) {
+            cx.answer(origin, Seq(0), Reply::Snapshot(0));
+            return Ok(());
+        }
+        let left_ms = left_ms.min(cx.latency.request_timeout_ms(SCAN_TIMEOUT_MS));
+        Self::start(cx, origin, Purpose::Release(id), buckets, Some(collected), left_ms);
+        Ok(())
+    }
+
     pub(crate) fn buckets(&self) -> &[BucketId] {
         &self.buckets
     }
@@ -266,14 +317,14 @@ impl CutOp {
         left_ms: u32,
     ) {
         let (id, now) = (cx.operations.open(), cx.now.mono);
-        let is_flush = matches!(purpose, Purpose::Flush | Purpose::Confirm(_));
+        let judges_expiry = matches!(purpose, Purpose::Count { .. } | Purpose::List(_));
         let operation = Box::new(Self {
             id,
             origin,
             purpose,
             buckets,
             began: now,
-            unix_ms: if is_flush { 0 } else { cx.now.unix_ms },
+            expiry: judges_expiry.then(|| ExpiryTime::new(cx.now.unix_ms)),
             deadline: Deadline::after(now, left_ms),
             stage: Stage::Barrier,
             previous,
@@ -304,6 +355,10 @@ impl CutOp {
         matches!(self.purpose, Purpose::List(_))
     }
 
+    fn hides_expired(&self) -> bool {
+        self.expiry.as_ref().is_some_and(|expiry| expiry.hides)
+    }
+
     fn partitions(&self, cx: &Context<'_>) -> Range<u32> {
         cx.view.partitions_of_all(&self.buckets)
     }
@@ -314,19 +369,29 @@ impl CutOp {
             return self.fail(cx, fault);
         }
         let obstacle = self.obstacle.map(|(obstacle, _)| obstacle);
-        if self.collects >= COLLECTS_BEFORE_PAUSE && obstacle != Some(Obstacle::NoMajority) {
+        let wants_pause = if matches!(self.purpose, Purpose::Hold) {
+            // A backup keeps trying, so it must not hold up a cluster that is short of replicas.
+            cx.now.mono.ms_since(self.began) < PAUSE_MS_MAX
+        } else {
+            self.collects >= COLLECTS_BEFORE_PAUSE
+        };
+        if wants_pause && obstacle != Some(Obstacle::NoMajority) {
             self.pause(cx);
+        }
+        if let Some(expiry) = &mut self.expiry {
+            expiry.advance(cx.now.unix_ms);
         }
         // A further replica may agree, or be calm, where the nearest ones are not.
         let asks_all = (self.collects >= COLLECTS_BEFORE_PAUSE
             || obstacle >= Some(Obstacle::Different)
-            || matches!(self.purpose, Purpose::Confirm(_)))
+            || self.purpose.confirms())
             && !cx.latency.avoided(cx.now.mono).into_iter().any(|node| cx.view.reaches(node));
         let collect = Collect {
             cut: self.cut_id(cx),
             buckets: self.buckets.clone(),
             snapshot: self.has_snapshots().then(|| cx.operations.call(self.id, self.first_call)),
-            unix_ms: self.unix_ms,
+            unix_ms: self.expiry.as_ref().map_or(0, |expiry| expiry.unix_ms),
+            hides_expired: self.hides_expired(),
             wants_clocks: matches!(self.purpose, Purpose::Flush),
             flush: if let Purpose::Confirm(flush) = self.purpose { Some(flush) } else { None },
             stuck: mem::take(&mut self.stuck),
@@ -351,8 +416,9 @@ impl CutOp {
             Purpose::Count { .. } | Purpose::List(_) => {
                 cx.now.mono.ms_since(self.began).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX)
             }
-            Purpose::Flush => PAUSE_MS_MAX,
-            Purpose::Confirm(_) => return,
+            Purpose::Hold if planted(Bug::BackupIgnoresWriters) => return,
+            Purpose::Flush | Purpose::Hold => PAUSE_MS_MAX,
+            Purpose::Confirm(_) | Purpose::Release(_) => return,
         };
         let ms = local_ms + PAUSE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
         let buckets = (self.collects < COLLECTS_BEFORE_FULL_PAUSE).then(|| self.buckets.clone());
@@ -366,7 +432,7 @@ impl CutOp {
         else {
             unreachable!("the caller matched it");
         };
-        let is_confirming = matches!(self.purpose, Purpose::Confirm(_));
+        let is_confirming = self.purpose.confirms();
         // One shard answers at one instant.
         let is_atomic = !is_confirming
             && cx.partitions.shards() == 1
@@ -374,8 +440,10 @@ impl CutOp {
         let joins_all = matches!(self.purpose, Purpose::Flush | Purpose::Confirm(_))
             && !cx.view.full.is_empty();
         let previous = self.previous.as_deref();
-        let found =
-            calm::judge(cx.view, &survey, self.partitions(cx), previous, (is_atomic, joins_all));
+        let rules = Rules { is_atomic, joins_all, hides_expired: self.hides_expired() };
+        let found = calm::judge(cx.view, &survey, self.partitions(cx), previous, rules);
+        let is_timely =
+            self.expiry.as_mut().is_none_or(|it| it.accepts(&found, survey.earliest_ms));
         let snapshot = cx.operations.call(self.id, self.first_call);
         let collected = Arc::new(found.collected);
         self.first_call = survey.next_call();
@@ -391,7 +459,7 @@ impl CutOp {
             }
             self.previous = Some(Arc::clone(&collected));
         }
-        if self.obstacle.is_none() {
+        if self.obstacle.is_none() && is_timely {
             return self.succeed(cx, snapshot, found.sources, collected);
         }
         for &(_, partition) in &found.obstacles {
@@ -435,6 +503,15 @@ impl CutOp {
         collected: Arc<Collected>,
     ) -> Next<Self> {
         let (id, is_flush) = (self.cut_id(cx), matches!(self.purpose, Purpose::Flush));
+        if let Purpose::Release(held) = self.purpose {
+            announce(cx, held, &CutNotice::Resume);
+            return cx.finish(self.origin, Reply::Snapshot(0));
+        } else if matches!(self.purpose, Purpose::Hold) {
+            self.pause(cx);
+            let number = cx.random.random();
+            cx.cuts.hold(HeldCut { number, id, buckets: self.buckets, collected });
+            return cx.finish(self.origin, Reply::Snapshot(number));
+        }
         if matches!(self.purpose, Purpose::Count { has_own_slots: true }) {
             sources.retain(|source| is_first_reachable(cx.view, source.partition));
         }
@@ -472,8 +549,16 @@ impl CutOp {
         if self.has_paused || self.has_snapshots() {
             announce(cx, self.cut_id(cx), &CutNotice::Close);
         }
-        let is_confirming = matches!(self.purpose, Purpose::Confirm(_));
-        cx.abort(self.origin, if is_confirming { Fault::KeyInUse } else { fault })
+        let fault = match self.purpose {
+            Purpose::Confirm(_) => Fault::KeyInUse,
+            Purpose::Release(held) => {
+                announce(cx, held, &CutNotice::Resume);
+                let overtaken = || unavailable(String::from("a write has overtaken the backup"));
+                if fault == Fault::KeyInUse { overtaken() } else { fault }
+            }
+            Purpose::Count { .. } | Purpose::List(_) | Purpose::Flush | Purpose::Hold => fault,
+        };
+        cx.abort(self.origin, fault)
     }
 
     fn timeout(&self, cx: &Context<'_>) -> Fault {
@@ -482,11 +567,14 @@ impl CutOp {
         let replicas = names.collect::<Vec<_>>().join(", ");
         let problem = match obstacle {
             Obstacle::Changed => "kept changing",
+            Obstacle::Expiring => "have yet to examine or delete their expired keys",
             Obstacle::InDoubt => "wait for an unfinished transaction",
             Obstacle::Different => "have not caught up with each other",
             Obstacle::NoMajority => "are silent, starting or rebuilding",
         };
-        refusal(format!("replicas of partition {} ({replicas}) {problem}", partition.0))
+        let problem = format!("replicas of partition {} ({replicas}) {problem}", partition.0);
+        let is_backup = matches!(self.purpose, Purpose::Hold | Purpose::Release(_));
+        if is_backup { unavailable(problem) } else { refusal(problem) }
     }
 }
 
@@ -495,5 +583,9 @@ pub(crate) fn refusal(problem: String) -> Fault {
     let detail = problem
         + "; nothing was applied; retry, or give up the single instant with `KV.CONSISTENCY LEVEL \
            quorum`";
+    unavailable(detail)
+}
+
+fn unavailable(detail: String) -> Fault {
     Fault::Unavailable { needed: 1, answered: 0, detail }
 }

@@ -6,7 +6,7 @@ use crate::hash::{Key, Token};
 use crate::limits::PAGE_BYTES_MAX;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
-use crate::shard::protocol::cut::{Collect, Contents, CutNotice, bucket_bit};
+use crate::shard::protocol::cut::{Collect, Contents, CutNotice, ExpiryState, bucket_bit};
 use crate::shard::protocol::survey::Body;
 use crate::shard::protocol::{CallId, Nack, Seq};
 use crate::shard::replica::key_snapshots::KeySnapshot;
@@ -45,7 +45,7 @@ pub(crate) fn contents(
     expired: &Expired,
 ) -> Contents {
     let (mut version, mut stored) = (cx.cuts.first_version, 0);
-    let mut keys = expired.later.get(&owned.id()).copied().unwrap_or(0);
+    let mut keys = 0;
     for (index, &bucket) in asked.buckets.iter().enumerate() {
         version = version.wrapping_add(owned.writes_to(bucket));
         if cx.table.count(owned.id(), bucket) > 0 {
@@ -53,10 +53,13 @@ pub(crate) fn contents(
             stored |= bucket_bit(index);
         }
     }
+    let keys = u64::saturating_add_signed(keys, expired.correction(owned.id()));
     let is_damaged = cx.table.has_lost_records(tokens);
     let clock = (stored != 0 || is_damaged).then(|| owned.clock().digest());
-    let is_exact = expired.hidden_upto_ms.is_none() && !is_damaged;
-    Contents { version, clock, keys, is_exact, stored, is_damaged }
+    let expiry = if stored == 0 { ExpiryState::Settled } else { expired.state(owned.id()) };
+    let is_exact =
+        expired.hidden_upto_ms.is_none() && expiry == ExpiryState::Settled && !is_damaged;
+    Contents { version, clock, keys, is_exact, stored, is_damaged, expiry }
 }
 
 /// Whether a client may have seen a write to the buckets that this replica has yet to apply.

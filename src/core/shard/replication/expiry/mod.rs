@@ -20,7 +20,7 @@ mod losers;
 use crate::bounds::Bound;
 use crate::causality::{Dot, Object};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDURABLE_BYTES_MAX};
+use crate::limits::{EXPIRED_RECORDS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Reader};
 use crate::shard::replica::{Condition, Duty, Lookup, Record, Records};
@@ -173,7 +173,7 @@ fn reschedule(
 }
 
 fn purge_later(cx: &mut Context<'_>, token: Token) {
-    cx.partitions.expiring.postpone(token, cx.now.unix_ms, EXPIRY_CHECK_MS);
+    cx.partitions.expiring.skip(token, cx.now.unix_ms);
 }
 
 fn count(records: &[Box<Record>]) -> u64 {

@@ -7,6 +7,7 @@
 //! shows the value.
 //!
 //! Each key costs this once, and the keys of one partition share an entry of its log.
+//! The delete is a write, so it waits while writers pause for a cut (`replication/cut/`).
 //!
 //! A value that a flush may have removed is left to the log in the same way (`protocol/ledger.rs`).
 
@@ -22,6 +23,9 @@ use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::view::ShardView;
 use crate::shard::view::plan::makes_expiry_durable;
 use crate::time::Mono;
+
+/// How often a read looks whether a pause has ended, in milliseconds.
+const PAUSE_POLL_MS: u64 = 2;
 
 /// Marks a request that leaves some values to the log.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +58,16 @@ struct PageOp {
     /// The keys by request index, until they are answered.
     keys: Vec<Option<Key>>,
     missing: usize,
+}
+
+/// A read that waits for the end of a pause.
+#[derive(Debug)]
+struct PausedRead {
+    origin: Origin,
+    key: Key,
+    deadline: Deadline,
+    seen: PartitionClock,
+    next_poll: Mono,
 }
 
 /// Whether an object has a value that is hidden at `unix_ms`, and would be shown before.
@@ -92,13 +106,11 @@ impl LogRead {
         deadline: Deadline,
         seen: PartitionClock,
     ) {
-        let left_ms = self.extend(cx, deadline).left_ms(cx.now.mono);
-        match build_job(cx, origin, Request::new(Op::Get { key: key.clone() })) {
-            Ok((partition, job)) => {
-                let continuation = Continuation::Answer { origin, seen: Some(seen) };
-                submit(cx, (partition, left_ms), job, continuation);
-            }
-            Err(fault) => cx.fail(origin, fault),
+        let (key, deadline) = (key.clone(), self.extend(cx, deadline));
+        let read = Box::new(PausedRead { origin, key, deadline, seen, next_poll: cx.now.mono });
+        if let Some(read) = read.advance(cx) {
+            let id = cx.operations.open();
+            cx.wait(id, Some(read));
         }
     }
 
@@ -108,6 +120,40 @@ impl LogRead {
             return deadline;
         }
         deadline.max(Deadline::after(cx.now.mono, cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS)))
+    }
+}
+
+impl Operation for PausedRead {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        self.next_poll
+    }
+
+    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), _: Event) -> Next<Self> {
+        self.advance(cx)
+    }
+}
+
+impl PausedRead {
+    /// Only a client's own read waits. Another may be part of a write that the cut waits for.
+    fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let (origin, now) = (self.origin, cx.now.mono);
+        let left_ms = self.deadline.left_ms(now);
+        if matches!(origin, Origin::Client(_))
+            && cx.cuts.pause.delays_write(Some(self.key.bucket), left_ms, now)
+        {
+            self.next_poll = now.plus_ms(PAUSE_POLL_MS);
+            return Some(self);
+        }
+        match build_job(cx, origin, Request::new(Op::Get { key: self.key })) {
+            Ok((partition, job)) => {
+                let continuation = Continuation::Answer { origin, seen: Some(self.seen) };
+                submit(cx, (partition, left_ms), job, continuation);
+            }
+            Err(fault) => cx.fail(origin, fault),
+        }
+        None
     }
 }
 

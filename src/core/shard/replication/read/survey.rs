@@ -38,6 +38,8 @@ pub(crate) struct Survey {
     calls: Collector,
     /// The reports on each partition of the question.
     reports: Vec<SmallVec<[(NodeId, Report); 2]>>,
+    /// The earliest cluster time of any answer.
+    pub(crate) earliest_ms: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -71,11 +73,20 @@ impl Survey {
         if !cx.view.has_layout() || !is_useful {
             return None;
         }
-        let nodes = question.nodes(cx.view, &Stragglers::known(cx))?;
+        let mut nodes = question.nodes(cx.view, &Stragglers::known(cx))?;
+        if matches!(&question.subject, Subject::Cut(collect) if collect.hides_expired) {
+            for &node in cx.view.layout()?.roles.keys() {
+                let is_responsive =
+                    cx.view.reaches(node) && !cx.latency.is_avoided(node, cx.now.mono);
+                if is_responsive && !nodes.contains(&node) {
+                    nodes.push(node);
+                }
+            }
+        }
         let mut calls = Collector::new(Vec::new(), deadline);
         calls.wait(cx, Patience::AllOf(&nodes));
         let reports = vec![SmallVec::new(); question.partitions.len()];
-        let mut survey = Self { id, first_call, question, calls, reports };
+        let mut survey = Self { id, first_call, question, calls, reports, earliest_ms: u64::MAX };
         for node in nodes {
             // Nodes usually have equally many shards. An answer says if there are more.
             survey.ask(cx, node, cx.partitions.shards());
@@ -177,10 +188,11 @@ impl Survey {
     }
 
     fn on_answer(&mut self, cx: &mut Context<'_>, by: Responder, body: Body) {
-        let Body::Answer { reports, shards } = body else { return };
+        let Body::Answer { reports, shards, unix_ms } = body else { return };
         if !self.calls.record(by, CallState::Answered(())) {
             return;
         }
+        self.earliest_ms = self.earliest_ms.min(unix_ms);
         cx.time_answer(Work::Page, by.from, self.calls[by.request_index].sent);
         sometimes!("one message reported on several partitions", reports.len() > 1);
         for report in reports {

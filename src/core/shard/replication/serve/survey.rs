@@ -63,9 +63,7 @@ pub(crate) fn on_message(
             }
         };
         let is_in_doubt = if let Subject::Cut(collect) = &subject {
-            has_batch
-                || expired.undeleted.contains(&partition)
-                || cut::replica::is_in_doubt(owned, collect)
+            has_batch || cut::replica::is_in_doubt(owned, collect)
         } else {
             subject != Subject::Cutoff
                 && (owned.doubt.concerns(owned, None) || holds::delays_read(owned, keys))
@@ -73,7 +71,7 @@ pub(crate) fn on_message(
         reports.push(Report { partition, events: owned.clock().events(), is_in_doubt, finding });
         depends_on = depends_on.max(owned.newest());
     }
-    let answer = Body::Answer { reports, shards: cx.partitions.shards() };
+    let answer = Body::Answer { reports, shards: cx.partitions.shards(), unix_ms: cx.now.unix_ms };
     cx.send(depends_on, from, answer.into_message(call));
 }
 

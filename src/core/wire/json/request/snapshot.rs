@@ -16,22 +16,23 @@
 //! has expired or lost its leader gives `bad_cursor`, and one that has outgrown its memory gives
 //! `aborted`. A token with a scope can open only single keys.
 //!
-//! Snapshots can form a cut, which has each transaction across partitions whole or not at all. The
-//! client chooses a random number for the cut, and sends it as the string `snapshot`. The last
-//! three commands have no key, and list in `snapshots` the ids for which they succeeded.
+//! A backup reads the change feed instead, and the last changes at a cut. Two commands find that
+//! instant. They have no key, and must use one connection.
 //!
-//! * `SNAPSHOT_JOIN`: opens a snapshot of all buckets in the partition of the key.
-//! * `SNAPSHOT_ALIGN`: moves them to the present. `cursor` counts the attempts from 1.
-//! * `SNAPSHOT_CONFIRM`: with the same `cursor`, once that has listed all. If this lists all too,
-//!   they form a cut. Send each a `SNAPSHOT_CHANGES` before the scan, to wait for earlier writes.
-//! * `SNAPSHOT_UNCHANGED`: lists those in which no key of the bucket has changed.
+//! * `SNAPSHOT_HOLD`: pauses the writers for less than a second, and returns a `snapshot` when the
+//!   writes under way have ended. Convergent buckets are left out.
+//! * `SNAPSHOT_RELEASE`: with that `snapshot`, resumes the writers. It fails unless the buckets have
+//!   stayed the same since, so that all reads in between are of one instant.
 //!
-//! A continuous backup needs three more. It also sends `"summarize":"head"` with CHANGES and
-//! `SNAPSHOT_CHANGES`, which then give the stored `head` of each paged collection, in base64.
+//! A backup sends `"summarize":"head"` with CHANGES, which then gives the stored `head` of each paged
+//! collection, in base64. It reads the pages later, from snapshots. The client chooses a random
+//! number for those, and sends it as the string `snapshot`. The last three commands have no key.
 //!
-//! * `SNAPSHOT_BARRIER`: lists the snapshots of a cut, and in `reports` what each shard has seen.
-//! * `SNAPSHOT_REPAIR`: the same, and makes the replicas send each other what they lack.
+//! * `SNAPSHOT_JOIN`: opens a snapshot of the pages in the partition of the key.
 //! * `SNAPSHOT_PAGE`: like `SNAPSHOT_PART`, for the stored page that `cursor` names.
+//! * `SNAPSHOT_BARRIER`: lists their ids in `snapshots`, and in `reports` what each shard has seen.
+//! * `SNAPSHOT_ALIGN`: the same, but first moves the snapshots to the present. Each moves only once.
+//! * `SNAPSHOT_REPAIR`: like the barrier, and makes the replicas send each other what they lack.
 
 use super::{Parser, unknown_command};
 use crate::api::collection::paged::PageId;
@@ -70,15 +71,16 @@ impl Parser<'_> {
     }
 
     pub(super) fn cut(&self, command: &str) -> Result<Call, Fault> {
-        let step = match command {
-            "SNAPSHOT_ALIGN" => CutStep::Align(self.fields.cursor()?),
-            "SNAPSHOT_CONFIRM" => CutStep::Confirm(self.fields.cursor()?),
-            "SNAPSHOT_BARRIER" => CutStep::Barrier,
-            "SNAPSHOT_REPAIR" => CutStep::Repair,
-            _ => CutStep::Unchanged(self.bucket),
+        let (step, scope) = match command {
+            "SNAPSHOT_HOLD" => (CutStep::Hold, Scope::Shard),
+            "SNAPSHOT_RELEASE" => (CutStep::Release, Scope::Shard),
+            "SNAPSHOT_ALIGN" => (CutStep::Align, Scope::Cluster),
+            "SNAPSHOT_BARRIER" => (CutStep::Barrier, Scope::Cluster),
+            "SNAPSHOT_REPAIR" => (CutStep::Repair, Scope::Cluster),
+            _ => return Err(unknown_command(command)),
         };
-        let notices = vec![Notice::Cut(CutQuestion { cut: self.snapshot_id()?, step })];
-        let broadcast = Broadcast { scope: Scope::Cluster, notices };
+        let cut = if step == CutStep::Hold { 0 } else { self.snapshot_id()? };
+        let broadcast = Broadcast { scope, notices: vec![Notice::Cut(CutQuestion { cut, step })] };
         self.part_call(Command::Broadcast(broadcast), Body::Snapshot)
     }
 

@@ -551,8 +551,7 @@ impl<'a> Evaluation<'a> {
                 .map(|(id, record)| (env.page_key(id), record));
             workspace.write_pages(records, &env.unread_page());
         }
-        let changes_ledger = intents.has_changed();
-        if changes_ledger {
+        if intents.has_changed() {
             intents.write(env, workspace);
         }
         let is_empty = workspace.last() == head.last && results.is_empty();
@@ -561,8 +560,6 @@ impl<'a> Evaluation<'a> {
             let (replaced, bytes_max) =
                 (workspace.replaced.take().unwrap_or_default(), env.cx.memory.snapshot_bytes());
             env.snapshots.end_round(env.partition, position, &replaced, bytes_max);
-            let settled = (!intents.has_open()).then_some(position.0);
-            env.snapshots.note_intents(env.partition, settled, changes_ledger);
         }
         let ballot = self.ballot;
         if is_empty {
