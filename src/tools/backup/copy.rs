@@ -1,8 +1,8 @@
 //! Copies each key of a bucket as it is when a scan reaches it.
 //!
-//! Each bucket in use takes one scan of all records, so the time grows with keys times buckets. If a
-//! key has siblings and one of them is a large collection, the backup may hold only the value that a
-//! read shows, and records that as an omission.
+//! Each bucket in use takes one scan of all records, so the time grows with keys times buckets. If
+//! a key has siblings and one of them is a large collection, the backup may hold only the value
+//! that a read shows, and records that as an omission.
 
 use std::io::Write;
 

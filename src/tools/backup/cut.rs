@@ -5,8 +5,8 @@
 //! reads the last changes up to a barrier, and *releases* the cut. The release fails unless nothing
 //! has changed meanwhile, so a pause that ends early costs only another attempt.
 //!
-//! The barrier comes from a majority of each partition, so it includes the cut. A feed may also show
-//! a write that is on no majority yet. That write has not ended, so no other can depend on it.
+//! The barrier comes from a majority of each partition, so it includes the cut. A feed may also
+//! show a write that is on no majority yet. That write has not ended, so no other can depend on it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Copies the buckets of a cluster into one backup, as of one instant unless the user gives that up.
+//! Copies the buckets of a cluster into one backup, as of one instant unless the user gives that
+//! up.
 
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;

@@ -31,8 +31,8 @@ pub(crate) struct Cuts {
     pub(crate) pause: WritePause,
     /// When to look for idle snapshots and listings.
     pub(crate) next_cleanup: Option<Mono>,
-    /// The log was asked to delete the keys that had expired by this time, and may be asked again at
-    /// `next_deletes`.
+    /// The log was asked to delete the keys that had expired by this time, and may be asked again
+    /// at `next_deletes`.
     pub(crate) deleted_upto_ms: u64,
     pub(crate) next_deletes: Mono,
     last_collects: BTreeMap<Vec<BucketId>, Arc<Collected>>,
@@ -80,7 +80,7 @@ pub(crate) struct Cut {
     pub(crate) written: Vec<(PartitionId, Vec<BucketId>, PartitionClock)>,
     /// For each partition with keys, the replicas whose snapshots have them, the best first.
     pub(crate) sources: BTreeMap<u32, SmallVec<[NodeId; 3]>>,
-    /// Set for a flush, which confirms the cut later and closes it itself.
+    /// Set for a transaction, which confirms the cut later and closes it itself.
     pub(crate) collected: Option<Arc<Collected>>,
 }
 

@@ -19,8 +19,8 @@ pub(crate) struct Collect {
     pub(crate) hides_expired: bool,
     /// Whether a replica that stores keys also reports its clock.
     pub(crate) wants_clocks: bool,
-    /// The transaction of a flush that confirms its cut. Its locks do not count.
-    pub(crate) flush: Option<Arrival>,
+    /// The transaction that confirms its cut. Its locks do not count.
+    pub(crate) own: Option<Arrival>,
     /// The partitions that are stuck: their replicas differ, or still have a lock.
     pub(crate) stuck: Vec<PartitionId>,
 }

@@ -1,5 +1,5 @@
-//! A client that reads counters of several partitions while it holds a cut, as `backup create` does,
-//! while the transactions of another raise them together.
+//! A client that reads counters of several partitions while it holds a cut, as `backup create`
+//! does, while the transactions of another raise them together.
 //!
 //! - SP5: the counters of a copy are equal, and no older than the copy. A healed cluster serves
 //!   one.
@@ -62,7 +62,8 @@ enum Step {
     Scan,
     Release,
     Close,
-    /// What a backup asks for while a feed is behind. It comes last, so that it hides no fault of the copy.
+    /// What a backup asks for while a feed is behind. It comes last, so that it hides no fault of
+    /// the copy.
     Repair,
 }
 

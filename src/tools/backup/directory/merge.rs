@@ -1,7 +1,7 @@
 //! Turns a chain into an ordinary backup.
 //!
-//! The records are sorted by bucket, slot and key in a temporary file. Memory holds one run of that sort,
-//! and the index of the pages of one collection.
+//! The records are sorted by bucket, slot and key in a temporary file. Memory holds one run of that
+//! sort, and the index of the pages of one collection.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -118,7 +118,7 @@ impl AtomicFlushOp {
             cx.latency.request_timeout_ms(SCAN_TIMEOUT_MS)
         };
         self.stage = Stage::FindingCut;
-        CutOp::begin_for_flush(cx, cx.origin_of(self.id, 0), &self.flush.buckets, left_ms);
+        CutOp::begin_for_transaction(cx, cx.origin_of(self.id, 0), &self.flush.buckets, left_ms);
         Some(self)
     }
 

@@ -407,7 +407,12 @@ impl TransactionOp {
             let problem = String::from("other clients kept writing while the script listed keys");
             return cx.abort(self.origin, cut::refusal(problem));
         }
-        CutOp::begin_for_flush(cx, cx.origin_of(self.id, LISTING), &[script.bucket.id()], left_ms);
+        CutOp::begin_for_transaction(
+            cx,
+            cx.origin_of(self.id, LISTING),
+            &[script.bucket.id()],
+            left_ms,
+        );
         (self.cut, self.stage) = (None, Stage::Cutting(script));
         Some(self)
     }

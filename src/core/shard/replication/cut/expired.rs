@@ -1,7 +1,8 @@
 //! What a replica does with its expired values when it reports for a cut.
 //!
-//! A collect names the time by which expiry is judged (`instant.rs`). A replica has the log *delete*
-//! what had expired by then, as a strict read does, and its partition is not calm until that is done.
+//! A collect names the time by which expiry is judged (`instant.rs`). A replica has the log
+//! *delete* what had expired by then, as a strict read does, and its partition is not calm until
+//! that is done.
 //!
 //! A cache has too many expired keys for that, so the cut *hides* them instead. So does a node
 //! without peers, and a convergent bucket. The replica's list of expired keys is then corrected for
@@ -37,7 +38,8 @@ pub(crate) struct Expired {
 }
 
 impl Expired {
-    /// Finds the keys that had expired at the time of a collect, and may ask the log to delete them.
+    /// Finds the keys that had expired at the time of a collect, and may ask the log to delete
+    /// them.
     pub(super) fn find(cx: &mut Context<'_>, asked: &Collect) -> Self {
         let unix_ms = asked.unix_ms.min(cx.now.unix_ms);
         let mut found = Self { hidden_upto_ms: Some(unix_ms), ..Self::default() };

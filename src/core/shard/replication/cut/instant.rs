@@ -6,8 +6,8 @@
 //!
 //! If there are too many expired keys to delete, or new ones keep expiring, the cut only hides them
 //! (`expired.rs`). Then no node may take one of them as alive afterwards. So every node that
-//! responds is asked, and the cut waits until all their clocks have passed its time, like the commit
-//! wait of Spanner. It also waits for any replica that may be extending a TTL (`calm.rs`).
+//! responds is asked, and the cut waits until all their clocks have passed its time, like the
+//! commit wait of Spanner. It also waits for any replica that may be extending a TTL (`calm.rs`).
 
 use super::calm::Judgement;
 use crate::shard::protocol::cut::ExpiryState;

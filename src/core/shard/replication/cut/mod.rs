@@ -32,9 +32,10 @@
 //! * DBSIZE adds up the reports.
 //! * For KEYS, each replica opens a snapshot as it reports (`replica/key_snapshots.rs`). Writes go
 //!   on while a scan reads each partition from one replica of its calm majority.
-//! * A flush takes the replicas' clocks, and stores them as the intents of a transaction. It commits
-//!   only if a further collect *confirms* that nothing has changed (`features/flush/atomic.rs`).
-//!   Full replicas cannot catch up, so while there are any it does without the first rule.
+//! * A flush stores the replicas' clocks as the intents of a transaction, which commits only if a
+//!   further collect *confirms* that nothing has changed (`features/flush/atomic.rs`). A script
+//!   that lists keys confirms its cut too. Full replicas cannot catch up, so while there are any,
+//!   these two do without the first rule.
 //! * A backup has copied nearly everything before. It *holds* the pause while it reads the last
 //!   changes, and confirms the cut as it *releases* the writers (`tools/backup/cut.rs`).
 //!
@@ -129,7 +130,7 @@ enum Purpose {
     /// With the request for the first page.
     List(Box<Request>),
     /// Answered with a count that is the cursor for `Cuts::take`. Writes stay paused.
-    Flush,
+    Transaction,
     /// Answered with any count, or with `KeyInUse` if the cut does not hold any more.
     Confirm(Arrival),
     /// Answered with the number of a [`HeldCut`]. Writes stay paused.
@@ -254,21 +255,22 @@ impl CutOp {
         Ok(())
     }
 
-    pub(crate) fn begin_for_flush(
+    pub(crate) fn begin_for_transaction(
         cx: &mut Context<'_>,
         origin: Origin,
         buckets: &[BucketId],
         left_ms: u32,
     ) {
         let previous = cx.cuts.last_collect(buckets);
-        Self::start(cx, origin, Purpose::Flush, buckets.to_vec(), previous, left_ms);
+        Self::start(cx, origin, Purpose::Transaction, buckets.to_vec(), previous, left_ms);
     }
 
-    /// Checks that the buckets are still as at a flush's cut, and that only `flush` has locks.
-    pub(crate) fn confirm(cx: &mut Context<'_>, origin: Origin, cut: &Cut, flush: Arrival) {
+    /// Checks that the buckets are still as at a cut, and that only the transaction `own` has
+    /// locks.
+    pub(crate) fn confirm(cx: &mut Context<'_>, origin: Origin, cut: &Cut, own: Arrival) {
         let (buckets, previous) = (cut.buckets.clone(), cut.collected.clone());
         let left_ms = cx.latency.request_timeout_ms(CONFIRMATION_MS);
-        Self::start(cx, origin, Purpose::Confirm(flush), buckets, previous, left_ms);
+        Self::start(cx, origin, Purpose::Confirm(own), buckets, previous, left_ms);
     }
 
     /// Finds a cut for a backup. It covers all buckets but the convergent ones.
@@ -392,8 +394,8 @@ impl CutOp {
             snapshot: self.has_snapshots().then(|| cx.operations.call(self.id, self.first_call)),
             unix_ms: self.expiry.as_ref().map_or(0, |expiry| expiry.unix_ms),
             hides_expired: self.hides_expired(),
-            wants_clocks: matches!(self.purpose, Purpose::Flush),
-            flush: if let Purpose::Confirm(flush) = self.purpose { Some(flush) } else { None },
+            wants_clocks: matches!(self.purpose, Purpose::Transaction),
+            own: if let Purpose::Confirm(own) = self.purpose { Some(own) } else { None },
             stuck: mem::take(&mut self.stuck),
         };
         let question = Question {
@@ -417,7 +419,7 @@ impl CutOp {
                 cx.now.mono.ms_since(self.began).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX)
             }
             Purpose::Hold if planted(Bug::BackupIgnoresWriters) => return,
-            Purpose::Flush | Purpose::Hold => PAUSE_MS_MAX,
+            Purpose::Transaction | Purpose::Hold => PAUSE_MS_MAX,
             Purpose::Confirm(_) | Purpose::Release(_) => return,
         };
         let ms = local_ms + PAUSE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
@@ -437,7 +439,7 @@ impl CutOp {
         let is_atomic = !is_confirming
             && cx.partitions.shards() == 1
             && cx.view.layout().is_some_and(|layout| layout.roles.len() == 1);
-        let joins_all = matches!(self.purpose, Purpose::Flush | Purpose::Confirm(_))
+        let joins_all = matches!(self.purpose, Purpose::Transaction | Purpose::Confirm(_))
             && !cx.view.full.is_empty();
         let previous = self.previous.as_deref();
         let rules = Rules { is_atomic, joins_all, hides_expired: self.hides_expired() };
@@ -502,7 +504,8 @@ impl CutOp {
         mut sources: Vec<Sources>,
         collected: Arc<Collected>,
     ) -> Next<Self> {
-        let (id, is_flush) = (self.cut_id(cx), matches!(self.purpose, Purpose::Flush));
+        let (id, is_for_transaction) =
+            (self.cut_id(cx), matches!(self.purpose, Purpose::Transaction));
         if let Purpose::Release(held) = self.purpose {
             announce(cx, held, &CutNotice::Resume);
             return cx.finish(self.origin, Reply::Snapshot(0));
@@ -516,15 +519,15 @@ impl CutOp {
             sources.retain(|source| is_first_reachable(cx.view, source.partition));
         }
         let keys = sources.iter().map(|source| source.keys).sum();
-        if is_flush && !sources.is_empty() {
+        if is_for_transaction && !sources.is_empty() {
             self.pause(cx);
         } else if self.has_paused {
             announce(cx, id, &CutNotice::Resume);
         }
-        if !self.has_snapshots() && !is_flush {
+        if !self.has_snapshots() && !is_for_transaction {
             return cx.finish(self.origin, Reply::Count(keys));
         }
-        let stored = sources.iter().filter(|source| is_flush && source.stored != 0);
+        let stored = sources.iter().filter(|source| is_for_transaction && source.stored != 0);
         let written = stored.map(|Sources { partition, stored, events, .. }| {
             let buckets = self.buckets.iter().enumerate();
             let buckets = buckets.filter(|&(index, _)| stored & bucket_bit(index) != 0);
@@ -532,7 +535,7 @@ impl CutOp {
         });
         let written = written.collect();
         let sources = sources.into_iter().map(|it| (it.partition.0.into(), it.nodes)).collect();
-        let (buckets, collected) = (self.buckets, is_flush.then_some(collected));
+        let (buckets, collected) = (self.buckets, is_for_transaction.then_some(collected));
         let cut = Arc::new(Cut { id, snapshot, buckets, keys, written, sources, collected });
         let Purpose::List(mut request) = self.purpose else {
             let cursor = cx.cuts.keep(cut, Token(0), cx.now.mono);
@@ -556,7 +559,9 @@ impl CutOp {
                 let overtaken = || unavailable(String::from("a write has overtaken the backup"));
                 if fault == Fault::KeyInUse { overtaken() } else { fault }
             }
-            Purpose::Count { .. } | Purpose::List(_) | Purpose::Flush | Purpose::Hold => fault,
+            Purpose::Count { .. } | Purpose::List(_) | Purpose::Transaction | Purpose::Hold => {
+                fault
+            }
         };
         cx.abort(self.origin, fault)
     }

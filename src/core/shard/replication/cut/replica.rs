@@ -64,9 +64,9 @@ pub(crate) fn contents(
 
 /// Whether a client may have seen a write to the buckets that this replica has yet to apply.
 pub(crate) fn is_in_doubt(owned: &Partition, asked: &Collect) -> bool {
-    let is_locked = |&bucket| match asked.flush {
+    let is_locked = |&bucket| match asked.own {
         // A guard or a tentative write only delays what is stored, and nothing new is.
-        Some(flush) => owned.locks.has_intent_besides(Keys::Of(bucket), flush),
+        Some(own) => owned.locks.has_intent_besides(Keys::Of(bucket), own),
         None => holds::delays_read(owned, Keys::Of(bucket)),
     };
     owned.doubt.concerns_buckets(owned, &asked.buckets) || asked.buckets.iter().any(is_locked)

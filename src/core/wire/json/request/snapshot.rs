@@ -21,17 +21,19 @@
 //!
 //! * `SNAPSHOT_HOLD`: pauses the writers for less than a second, and returns a `snapshot` when the
 //!   writes under way have ended. Convergent buckets are left out.
-//! * `SNAPSHOT_RELEASE`: with that `snapshot`, resumes the writers. It fails unless the buckets have
-//!   stayed the same since, so that all reads in between are of one instant.
+//! * `SNAPSHOT_RELEASE`: with that `snapshot`, resumes the writers. It fails unless the buckets
+//!   have stayed the same since, so that all reads in between are of one instant.
 //!
-//! A backup sends `"summarize":"head"` with CHANGES, which then gives the stored `head` of each paged
-//! collection, in base64. It reads the pages later, from snapshots. The client chooses a random
-//! number for those, and sends it as the string `snapshot`. The last three commands have no key.
+//! A backup sends `"summarize":"head"` with CHANGES, which then gives the stored `head` of each
+//! paged collection, in base64. It reads the pages later, from snapshots. The client chooses a
+//! random number for those, and sends it as the string `snapshot`. The last three commands have no
+//! key.
 //!
 //! * `SNAPSHOT_JOIN`: opens a snapshot of the pages in the partition of the key.
 //! * `SNAPSHOT_PAGE`: like `SNAPSHOT_PART`, for the stored page that `cursor` names.
 //! * `SNAPSHOT_BARRIER`: lists their ids in `snapshots`, and in `reports` what each shard has seen.
-//! * `SNAPSHOT_ALIGN`: the same, but first moves the snapshots to the present. Each moves only once.
+//! * `SNAPSHOT_ALIGN`: the same, but first moves the snapshots to the present. Each moves only
+//!   once.
 //! * `SNAPSHOT_REPAIR`: like the barrier, and makes the replicas send each other what they lack.
 
 use super::{Parser, unknown_command};
