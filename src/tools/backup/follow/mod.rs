@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | here | the schedule and the retries |
 //! | `capture` | the steps of reading one restore point |
-//! | `feeds`, `events`, `collections` | its change feeds; their keys; the pages of its large collections |
+//! | `feeds`, `events`, `collections` | its change feeds; their keys; its large collections |
 //! | `single` | one such point as an ordinary backup |
 //! | `recorder`, `copies`, `count` | writing its records; the pages they build on; their keys |
 //! | `keeper` | resuming, committing and the retention |
