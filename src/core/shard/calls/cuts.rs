@@ -11,6 +11,7 @@ use crate::api::deadline::Deadline;
 use crate::bounds::Bound;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{BucketId, PartitionId, Token};
+use crate::limits::SPANNING_TIMEOUT_MS;
 use crate::shard::protocol::{CallId, Ticket};
 use crate::time::Mono;
 
@@ -23,12 +24,16 @@ const LISTING_NUMBERS: u64 = 2_047;
 const HELD_MAX: usize = 8;
 /// The writes that may wait at one shard. Further ones go ahead.
 const PAUSED_MAX: usize = 16 * 1024;
+/// How long a drain lasts after its last notice, in milliseconds. In all it lasts twice as long.
+const DRAIN_MS: u64 = SPANNING_TIMEOUT_MS / 4;
+const DRAIN_POLL_MS: u64 = 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Cuts {
     /// Random, so that versions of different starts differ.
     pub(crate) first_version: u32,
     pub(crate) pause: WritePause,
+    pub(crate) drain: Drain,
     /// When to look for idle snapshots and listings.
     pub(crate) next_cleanup: Option<Mono>,
     /// The log was asked to delete the keys that had expired by this time, and may be asked again
@@ -93,6 +98,37 @@ pub(crate) struct WritePause {
     end: Mono,
     next_start: Mono,
     writes: Vec<(Ticket, Box<Request>, Deadline)>,
+}
+
+/// A period in which a shard begins no transaction across partitions, for a backup. On a slow
+/// network one of them outlasts a pause, but it can also wait longer than other writes. The gap
+/// before the next drain is at least as long.
+#[derive(Debug, Default)]
+pub(crate) struct Drain {
+    cut: Option<CallId>,
+    start: Mono,
+    end: Mono,
+}
+
+impl Drain {
+    /// When to ask again, if a transaction must wait.
+    pub(crate) fn next_poll(&self, now: Mono) -> Option<Mono> {
+        (now < self.end).then(|| now.plus_ms(DRAIN_POLL_MS))
+    }
+
+    pub(crate) fn begin(&mut self, cut: CallId, now: Mono) {
+        if now < self.end && self.cut == Some(cut) {
+            self.end = now.min(self.start.plus_ms(DRAIN_MS)).plus_ms(DRAIN_MS);
+        } else if now >= self.end.plus_ms(self.end.ms_since(self.start)) {
+            *self = Self { cut: Some(cut), start: now, end: now.plus_ms(DRAIN_MS) };
+        }
+    }
+
+    pub(crate) fn end(&mut self, cut: CallId, now: Mono) {
+        if self.cut == Some(cut) {
+            self.end = self.end.min(now);
+        }
+    }
 }
 
 impl Cuts {

@@ -64,6 +64,8 @@ pub(crate) enum CutNotice {
     Resume,
     /// Resumes the writes, and closes the snapshot.
     Close,
+    /// Holds back new transactions across partitions, for longer than a pause.
+    Drain,
 }
 
 /// The bit for the bucket at an index of a collect. Distant ones share a bit.

@@ -265,6 +265,13 @@ impl SpanningOp {
     }
 
     fn begin_attempt(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        // A later attempt has reservations, for which others would wait.
+        if self.rounds.attempt.number == 0
+            && let Some(poll) = cx.cuts.drain.next_poll(cx.now.mono)
+        {
+            self.stage = Stage::Pausing(poll);
+            return Some(self);
+        }
         let needs_all = !matches!(self.goal, Goal::RecordWatchFailure(_));
         let keys = self.subject.command.keys().chain(&self.guesses).filter(|_| needs_all);
         let keys = keys.chain([&self.subject.first]).cloned();

@@ -380,6 +380,9 @@ impl CutOp {
         if wants_pause && obstacle != Some(Obstacle::NoMajority) {
             self.pause(cx);
         }
+        if matches!(obstacle, Some(Obstacle::Changed | Obstacle::InDoubt)) {
+            self.drain(cx);
+        }
         if let Some(expiry) = &mut self.expiry {
             expiry.advance(cx.now.unix_ms);
         }
@@ -426,6 +429,13 @@ impl CutOp {
         let buckets = (self.collects < COLLECTS_BEFORE_FULL_PAUSE).then(|| self.buckets.clone());
         announce(cx, self.cut_id(cx), &CutNotice::Pause { buckets, ms });
         self.has_paused = true;
+    }
+
+    fn drain(&mut self, cx: &mut Context<'_>) {
+        if matches!(self.purpose, Purpose::Hold) && !planted(Bug::BackupIgnoresWriters) {
+            announce(cx, self.cut_id(cx), &CutNotice::Drain);
+            self.has_paused = true;
+        }
     }
 
     fn on_collected(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
@@ -511,6 +521,7 @@ impl CutOp {
             return cx.finish(self.origin, Reply::Snapshot(0));
         } else if matches!(self.purpose, Purpose::Hold) {
             self.pause(cx);
+            self.drain(cx);
             let number = cx.random.random();
             cx.cuts.hold(HeldCut { number, id, buckets: self.buckets, collected });
             return cx.finish(self.origin, Reply::Snapshot(number));

@@ -78,7 +78,11 @@ pub(crate) fn on_notice(cx: &mut Context<'_>, cut: CallId, shard: Option<u16>, n
         let body = Body::Notice { shard: Some(other), notice: notice.clone() };
         cx.send_local(Seq(0), body.into_message(cut));
     }
+    if matches!(notice, CutNotice::Resume | CutNotice::Close) {
+        cx.cuts.drain.end(cut, cx.now.mono);
+    }
     match notice {
+        CutNotice::Drain => cx.cuts.drain.begin(cut, cx.now.mono),
         CutNotice::Pause { buckets, ms } => cx.cuts.pause.begin(cut, buckets, ms, cx.now.mono),
         CutNotice::Resume => resume(cx, Some(cut)),
         CutNotice::Close => {
