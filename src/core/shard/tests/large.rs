@@ -3,7 +3,7 @@
 use super::harness::world::{Faults, World};
 use crate::api::access::scope::AccessScope;
 use crate::api::transaction::{Statement, Transaction};
-use crate::api::{Command, Op, Reply, Request};
+use crate::api::{Command, Consistency, Op, Reply, Request};
 use crate::hash::{BucketId, Key};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Evaluated, Value, commands};
@@ -192,7 +192,10 @@ fn a_loop_over_patterns_with_one_prefix_scans_twice() {
         let list = "local n = 0 for i = 1, tonumber(ARGV[2]) do \
                     n = n + #redis.call('keys', ARGV[1] .. i .. '*') end return n";
         world.sent.clear();
-        let found = run(&mut world, &["EVAL", list, "0", prefix, &patterns.to_string()]);
+        let script = request(transaction(&["EVAL", list, "0", prefix, &patterns.to_string()]));
+        // This level needs no cut, so only the scans are counted.
+        let script = Request { level: Consistency::Quorum, ..script };
+        let found = value(&world.call(0, script));
         assert_eq!(found, Value::count(patterns));
         world.sent["other"]
     };
