@@ -40,7 +40,9 @@ impl History {
     pub(super) fn sample(&mut self, now_us: u64, could_serve: bool) {
         let since_us = self.serving_since_us.unwrap_or(now_us);
         self.serving_since_us = could_serve.then_some(since_us);
-        self.serving_us += if self.is_serving(now_us) { now_us - self.sampled_us } else { 0 };
+        // Clients send nothing during an outage, which may last for hours.
+        let elapsed_us = (now_us - self.sampled_us).min(RECOVERY_US);
+        self.serving_us += if self.is_serving(now_us) { elapsed_us } else { 0 };
         self.sampled_us = now_us;
     }
 
