@@ -37,6 +37,8 @@ pub struct Transaction {
     pub(crate) is_block: bool,
     pub(crate) impact: Impact,
     pub(crate) has_publish: bool,
+    /// Whether the leader that commits it publishes its messages, and not its coordinator.
+    pub(crate) orders_messages: bool,
     /// Whether it may use keys that it does not name: it has a script, or it lists keys.
     pub(crate) has_script: bool,
     /// The longest value that it may store.
@@ -154,6 +156,7 @@ pub struct Broadcast {
 pub enum Scope {
     Shard,
     Node,
+    /// All shards. In a message, the receiver takes the place of a client's shard.
     Cluster,
     /// All shards, in the order that the receiver chooses (`shard/features/redis/sequencer.rs`).
     Sequencer,
@@ -310,18 +313,19 @@ impl Transaction {
 }
 
 /// What a transaction carries of a key that WATCH has read: the dots of its versions, or if it has
-/// none, the zero dot and then the position of the partition's log.
+/// none, the zero dot, the position of the partition's log and a witness for the leader
+/// (`shard/consensus/commands/deletions.rs`).
 pub(crate) fn watched_versions(read: &Read) -> Vec<Dot> {
-    if !read.siblings.is_empty() {
-        return read.siblings.iter().map(|entry| entry.dot).collect();
+    if read.siblings.is_empty() {
+        postcard::from_bytes(&read.context).unwrap_or_default()
+    } else {
+        read.siblings.iter().map(|entry| entry.dot).collect()
     }
-    let dots = read.vector_clock.iter().map(|(actor, seq)| Dot { actor, seq });
-    vec![Dot::default(), dots.filter(|dot| dot.actor.is_log()).max().unwrap_or_default()]
 }
 
 /// The position of the log at which a watched key was absent, if it was.
 pub(crate) fn absent_at(versions: &[Dot]) -> Option<Dot> {
-    let [first, position] = versions else { return None };
+    let [first, position, ..] = versions else { return None };
     (*first == Dot::default()).then_some(*position)
 }
 

@@ -82,7 +82,7 @@ pub(crate) enum Type {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evaluated {
     pub(crate) value: Value,
-    /// The channels and messages that the coordinator is still to publish.
+    /// The channels and messages that are still to be published.
     pub(crate) published: Vec<(Bytes, Bytes)>,
     /// The dots of the writes, for the client's session.
     pub(crate) events: Vec<(PartitionId, Dot)>,
@@ -208,6 +208,17 @@ impl Evaluated {
             previous: None,
         });
         Reply::Evaluated { result: Box::new(self), written }
+    }
+
+    /// A result that is to list the receivers of so many messages.
+    pub(crate) fn for_receivers(messages: usize) -> Self {
+        Self::of(Value::Array((0..messages).map(Value::Receivers).collect()))
+    }
+
+    /// The receivers in a result that [`Self::for_receivers`] has made.
+    pub(crate) fn receivers(&self) -> Vec<i64> {
+        let Value::Array(counts) = &self.value else { return Vec::new() };
+        counts.iter().map(|it| if let Value::Integer(count) = it { *count } else { 0 }).collect()
     }
 
     /// Fills in the receivers of the published messages, as far as they are known.

@@ -49,6 +49,15 @@ pub(crate) fn extract(result: &mut Evaluated) {
     }
 }
 
+/// Takes the messages of a transaction, and leaves its trace.
+pub(crate) fn take_messages(
+    published: &mut Vec<(Bytes, Bytes)>,
+    is_traced: bool,
+) -> Vec<(Bytes, Bytes)> {
+    let trace = published.pop_if(|message| is_traced && message.0 == CHANNEL);
+    std::mem::replace(published, Vec::from_iter(trace))
+}
+
 /// The words of a command, each in quotes and after a space.
 pub(crate) fn quoted(words: &mut dyn Iterator<Item = &[u8]>) -> String {
     let (mut line, mut room) = (String::new(), MONITORED_COMMAND_BYTES_MAX);

@@ -123,6 +123,7 @@ impl Builder {
             is_block: true,
             impact: self.impact,
             has_publish: self.has_publish,
+            orders_messages: false,
             has_script: self.has_script,
             value_bytes_max: value_bytes_max as u64,
             scope: None,

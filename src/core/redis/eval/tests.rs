@@ -89,8 +89,8 @@ fn a_key_is_written_once_in_its_last_state() {
         store(Kind::Set, "\x01a", 3_000, false)
     );
     assert_eq!(effects("PEXPIRE old 5"), store(Kind::String, "v", 1_005, true));
-    assert_eq!(effects("HSET h a 1 | HDEL h a"), [Effect::Delete]);
-    assert_eq!(effects("SET old w PXAT 1000"), [Effect::Delete]);
+    assert_eq!(effects("HSET h a 1 | HDEL h a"), [Effect::Delete { was_set: true }]);
+    assert_eq!(effects("SET old w PXAT 1000"), [Effect::Delete { was_set: false }]);
 }
 
 #[test]

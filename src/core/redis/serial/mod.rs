@@ -62,7 +62,7 @@ impl SerialStore {
         let result = eval::run(&mut keyspace, &transaction).ok()?;
         for (key, effect) in keyspace.into_effects() {
             match effect {
-                Effect::Delete => self.values.remove(&key),
+                Effect::Delete { .. } => self.values.remove(&key),
                 Effect::Store { kind, payload, expiry_ms, .. } => {
                     self.values.insert(key, SerialValue { kind: kind.name(), payload, expiry_ms })
                 }

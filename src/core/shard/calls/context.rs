@@ -103,6 +103,8 @@ shared_state! {
     spanning: SpanningCounts,
     /// Client requests for keys that this node does not replicate, since the count was last taken.
     non_replica_requests: u64,
+    /// Whether a transaction may have committed without its messages being published.
+    has_dropped_messages: bool,
 }
 
 impl Context<'_> {

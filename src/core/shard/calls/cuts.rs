@@ -13,7 +13,7 @@ use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::limits::SPANNING_TIMEOUT_MS;
 use crate::shard::protocol::{CallId, Ticket};
-use crate::time::Mono;
+use crate::time::{Mono, earliest};
 
 /// The sets of buckets whose last collect is remembered: each database, and a few more.
 const REMEMBERED_MAX: usize = 24;
@@ -22,6 +22,8 @@ const LISTINGS_MAX: usize = 1_024;
 const LISTING_NUMBERS: u64 = 2_047;
 /// The backups whose cuts may be held at once. A further one replaces the oldest.
 const HELD_MAX: usize = 8;
+/// The longest pause within one site, in milliseconds, unless a transaction extends it.
+pub(crate) const PAUSE_MS_MAX: u64 = 750;
 /// The writes that may wait at one shard. Further ones go ahead.
 const PAUSED_MAX: usize = 16 * 1024;
 /// How long a drain lasts after its last notice, in milliseconds. In all it lasts twice as long.
@@ -34,6 +36,8 @@ pub(crate) struct Cuts {
     pub(crate) first_version: u32,
     pub(crate) pause: WritePause,
     pub(crate) drain: Drain,
+    /// The cut whose pause this shard has extended last, and when.
+    pub(crate) last_extension: (Option<CallId>, Mono),
     /// When to look for idle snapshots and listings.
     pub(crate) next_cleanup: Option<Mono>,
     /// The log was asked to delete the keys that had expired by this time, and may be asked again
@@ -70,7 +74,7 @@ pub(crate) struct Collected {
 pub(crate) struct ReplicaState {
     pub(crate) node: NodeId,
     pub(crate) version: u32,
-    /// The replicas of a partition that have the same class have the same keys.
+    /// The replicas of a partition that have the same class have the same writes.
     pub(crate) class: usize,
 }
 
@@ -78,6 +82,8 @@ pub(crate) struct ReplicaState {
 #[derive(Debug)]
 pub(crate) struct Cut {
     pub(crate) id: CallId,
+    /// When its command began to look for a cut.
+    pub(crate) since: Mono,
     pub(crate) snapshot: CallId,
     pub(crate) buckets: Vec<BucketId>,
     pub(crate) keys: u64,
@@ -89,7 +95,11 @@ pub(crate) struct Cut {
     pub(crate) collected: Option<Arc<Collected>>,
 }
 
-/// A period in which a shard starts no write. The gap before the next pause is at least as long.
+/// A period in which a shard starts no write. The gap before the next pause is as long, up to
+/// [`PAUSE_MS_MAX`].
+///
+/// A write loses at most half of its timeout. After that it goes ahead if its client has chosen the
+/// timeout, and otherwise waits on, as it would for a slow script in Redis.
 #[derive(Debug, Default)]
 pub(crate) struct WritePause {
     /// The cuts that want the pause, each with its buckets or `None` for all.
@@ -97,7 +107,16 @@ pub(crate) struct WritePause {
     start: Mono,
     end: Mono,
     next_start: Mono,
-    writes: Vec<(Ticket, Box<Request>, Deadline)>,
+    writes: Vec<PausedWrite>,
+    /// When the first of them must go ahead.
+    first_due: Option<Mono>,
+}
+
+#[derive(Debug)]
+struct PausedWrite {
+    ticket: Ticket,
+    request: Box<Request>,
+    since: Mono,
 }
 
 /// A period in which a shard begins no transaction across partitions, for a backup. On a slow
@@ -138,7 +157,7 @@ impl Cuts {
     }
 
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        self.pause.end().into_iter().chain(self.next_cleanup).min()
+        earliest([self.pause.end(), self.pause.first_due, self.next_cleanup])
     }
 
     pub(crate) fn last_collect(&self, buckets: &[BucketId]) -> Option<Arc<Collected>> {
@@ -215,6 +234,12 @@ impl WritePause {
         self.cuts.insert(cut, buckets);
     }
 
+    pub(crate) fn extend(&mut self, cut: CallId, ms: u64, now: Mono) {
+        if self.cuts.contains_key(&cut) {
+            self.end = self.end.max(now.plus_ms(ms));
+        }
+    }
+
     /// Whether a request must wait.
     #[inline]
     pub(crate) fn delays(&self, request: &Request, now: Mono) -> bool {
@@ -223,7 +248,7 @@ impl WritePause {
             && self.delays_write(request.op.bucket(), request.left_ms, now)
     }
 
-    /// Whether a write must wait. None does if the pause could take half of its time.
+    /// Whether a write must wait. None does if an ordinary pause could take half of its time.
     pub(crate) fn delays_write(&self, bucket: Option<BucketId>, left_ms: u32, now: Mono) -> bool {
         let covers = |buckets: &Option<Vec<BucketId>>| {
             let (Some(buckets), Some(bucket)) = (buckets, bucket) else { return buckets.is_none() };
@@ -231,13 +256,25 @@ impl WritePause {
         };
         self.start <= now
             && self.cuts.values().any(covers)
-            && 2 * self.end.ms_since(now) < u64::from(left_ms)
+            && 2 * self.end.ms_since(now).min(PAUSE_MS_MAX) < u64::from(left_ms)
             && self.writes.len() < PAUSED_MAX
     }
 
     pub(crate) fn push(&mut self, ticket: Ticket, request: Box<Request>, now: Mono) {
-        let deadline = Deadline::after(now, request.left_ms);
-        self.writes.push((ticket, request, deadline));
+        let write = PausedWrite { ticket, request, since: now };
+        self.first_due = earliest([self.first_due, write.due()]);
+        self.writes.push(write);
+    }
+
+    /// Takes the writes that cannot wait any longer.
+    pub(crate) fn take_urgent(&mut self, now: Mono) -> Vec<(Ticket, Box<Request>)> {
+        if self.first_due.is_none_or(|due| now < due) {
+            return Vec::new();
+        }
+        let is_due = |write: &mut PausedWrite| write.due().is_some_and(|due| due <= now);
+        let urgent = self.writes.extract_if(.., is_due).map(|write| write.resume(now)).collect();
+        self.first_due = self.writes.iter().filter_map(PausedWrite::due).min();
+        urgent
     }
 
     /// Ends the pause of one cut, or with `None` of all. Returns the writes that may start.
@@ -247,11 +284,22 @@ impl WritePause {
         if !was_wanted || !self.cuts.is_empty() {
             return Vec::new();
         }
-        self.next_start = self.start.max(now.plus_ms(now.ms_since(self.start)));
-        let resume = |(ticket, mut request, deadline): (Ticket, Box<Request>, Deadline)| {
-            request.left_ms = deadline.left_ms(now);
-            (ticket, request)
-        };
-        self.writes.drain(..).map(resume).collect()
+        self.next_start = self.start.max(now.plus_ms(now.ms_since(self.start).min(PAUSE_MS_MAX)));
+        self.first_due = None;
+        self.writes.drain(..).map(|write| write.resume(now)).collect()
+    }
+}
+
+impl PausedWrite {
+    fn due(&self) -> Option<Mono> {
+        let half_ms = u64::from(self.request.left_ms / 2);
+        self.request.is_timeout_chosen.then(|| self.since.plus_ms(half_ms))
+    }
+
+    fn resume(mut self, now: Mono) -> (Ticket, Box<Request>) {
+        let (left_ms, is_chosen) = (self.request.left_ms, self.request.is_timeout_chosen);
+        let rest_ms = Deadline::after(self.since, left_ms).left_ms(now);
+        self.request.left_ms = if is_chosen { rest_ms } else { rest_ms.max(left_ms / 2) };
+        (self.ticket, self.request)
     }
 }

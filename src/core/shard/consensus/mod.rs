@@ -439,7 +439,7 @@ impl Consensus {
     /// Ends the log of a partition of which this shard is no longer a replica.
     #[cold]
     fn close(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
-        for (caller, result) in self.logs.remove(partition).expect("it was just found").close() {
+        for (caller, result) in self.logs.remove(partition).expect("it was just found").close(cx) {
             let body = Body::Done { call: caller.call, result };
             send_to_log(cx, caller.node, Envelope { partition, body });
         }

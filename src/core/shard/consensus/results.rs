@@ -404,7 +404,8 @@ impl<'a> RoundResults<'a> {
         let (Some(id), Some(command)) = (job.id, job.task.command()) else { return };
         // Two replicas may each submit a forwarded delete at `local` as a first attempt.
         let may_have_rival = job.is_retry || matches!(job.task, Task::RunBefore(..));
-        if job.has_node_id() && !may_have_rival {
+        let only_publishes = !reply.has_written() && job.has_messages(reply);
+        if job.has_node_id() && !may_have_rival && !only_publishes {
             if !reply.has_written() {
                 return;
             }

@@ -126,6 +126,7 @@ impl Shard {
             spanning: SpanningCounts::default(),
             available: AvailableRequests::default(),
             non_replica_requests: 0,
+            has_dropped_messages: false,
         };
         let features = Features {
             bootstrap: Bootstrap::default(),
@@ -525,7 +526,9 @@ impl Shard {
     }
 
     pub(crate) fn take_publishing(&mut self) -> Publishing {
-        mem::take(&mut self.features.redis.subscriptions.publishing)
+        let mut publishing = mem::take(&mut self.features.redis.subscriptions.publishing);
+        publishing.has_dropped |= mem::take(&mut self.shared.has_dropped_messages);
+        publishing
     }
 
     pub(crate) fn subscribers(&self) -> Vec<Subscriber> {

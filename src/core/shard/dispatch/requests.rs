@@ -190,6 +190,8 @@ impl Features {
             BroadcastOp::begin_with_sums(cx, redis, origin, broadcast, left_ms, sums)
         } else if broadcast.scope == Scope::Sequencer {
             redis.sequence(cx, origin, broadcast, left_ms)
+        } else if broadcast.scope == Scope::Cluster {
+            redis.broadcast(cx, origin, broadcast.clone(), request)
         } else {
             BroadcastOp::begin(cx, redis, origin, broadcast, left_ms)
         };

@@ -15,8 +15,8 @@ use crate::api::transaction::Arrival;
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Actor, Dot, Dots, NodeId, Object, PartitionClock, RoundId, VersionVector};
 use crate::hash::{Fingerprint, HashedKey, Key, PartitionId, Token};
-use crate::redis::Arguments;
 use crate::redis::blocking::Takes;
+use crate::redis::{Arguments, trace};
 
 /// A Paxos ballot. Ballots are ordered field by field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -405,6 +405,32 @@ impl LogEntry {
 }
 
 impl Job {
+    /// Whether a reply to it has messages that only the leader who runs it may publish. The
+    /// coordinator publishes those of a request that may run twice.
+    #[inline]
+    pub(crate) fn has_messages(&self, reply: &Reply) -> bool {
+        let is_ordered = || match self.task.command() {
+            Some(Command::Transaction(own)) => own.orders_messages && self.id.is_some(),
+            _ => self.task.step().is_some(),
+        };
+        matches!(reply, Reply::Evaluated { result, .. }
+            if result.published.len() > usize::from(self.is_traced()) && is_ordered())
+    }
+
+    #[inline]
+    pub(crate) fn take_messages(&self, reply: &mut Reply) -> Option<Vec<(Bytes, Bytes)>> {
+        if self.has_messages(reply)
+            && let Reply::Evaluated { result, .. } = reply
+        {
+            return Some(trace::take_messages(&mut result.published, self.is_traced()));
+        }
+        None
+    }
+
+    fn is_traced(&self) -> bool {
+        matches!(self.task.command(), Some(Command::Transaction(own)) if own.is_traced)
+    }
+
     /// A job that does not come from a client.
     pub(crate) fn internal(task: Task, copies: u8) -> Box<Self> {
         let copies = Copies::Any(copies);

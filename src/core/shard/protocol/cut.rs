@@ -39,6 +39,8 @@ pub(crate) struct Contents {
     pub(crate) stored: u32,
     /// Whether corruption may have cost the replica some keys.
     pub(crate) is_damaged: bool,
+    /// Whether a flush of the buckets is under way.
+    pub(crate) is_flushing: bool,
     pub(crate) expiry: ExpiryState,
 }
 
@@ -59,6 +61,10 @@ pub(crate) enum CutNotice {
     /// Holds back new writes to these buckets, or with `None` to any, for at most `ms`.
     Pause {
         buckets: Option<Vec<BucketId>>,
+        ms: u64,
+    },
+    /// Makes the pause last at least `ms` from now, unless it has ended.
+    Extend {
         ms: u64,
     },
     Resume,

@@ -25,6 +25,9 @@ pub(crate) struct Step {
     pub(crate) keys: Vec<Key>,
     /// The keys among `keys` that the client watches.
     pub(crate) watched: Vec<(Key, Version)>,
+    /// The channels and messages that the home publishes if this step commits. It then replies with
+    /// the numbers of their receivers.
+    pub(crate) messages: Vec<(Bytes, Bytes)>,
     /// The client's request, if it may write. A read step carries it only to the home partition.
     pub(crate) request: Option<RequestName>,
     /// The results to store with the step's part. They need a `request`.
@@ -104,7 +107,7 @@ pub(crate) struct KeyUse {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
-    Delete,
+    Delete { was_set: bool },
     Store { value: KeyValue, keeps_value: bool },
 }
 
@@ -130,6 +133,7 @@ impl Step {
             id,
             keys,
             watched,
+            messages: Vec::new(),
             request: None,
             results: Vec::new(),
             registration: None,
@@ -171,7 +175,8 @@ impl Step {
             0
         };
         let results = self.results.iter().map(|(_, reply)| reply.len()).sum::<usize>();
-        carried + results + self.keys.iter().map(|key| key.bytes.len()).sum::<usize>()
+        let messages = self.messages.iter().map(|(_, message)| message.len()).sum::<usize>();
+        carried + results + messages + self.keys.iter().map(|key| key.bytes.len()).sum::<usize>()
     }
 }
 
@@ -180,7 +185,7 @@ impl Part {
     pub(crate) fn bytes(&self) -> usize {
         let bytes = |used: &KeyUse| match &used.change {
             Some(Change::Store { value, .. }) => value.payload.len(),
-            Some(Change::Delete) | None => 0,
+            Some(Change::Delete { .. }) | None => 0,
         };
         self.pages.bytes() + self.uses.iter().map(bytes).sum::<usize>()
     }

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::harness::world::{Faults, World, delete, get, put};
+use super::redis::{request, run_of, value};
 use crate::api::flush::Flush;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{
     Command, CutQuestion, CutStep, Expiry, Fault, Op, Reply, Request, Scan, Variation, WriteContext,
 };
 use crate::hash::{BucketId, Key, Token};
-use crate::limits::CUT_EXPIRED_KEYS_MAX;
+use crate::limits::{CUT_EXPIRED_KEYS_MAX, SCAN_TIMEOUT_MS, WRITE_TIMEOUT_MS};
+use crate::redis::Value;
 use crate::shard::protocol::Ticket;
 use crate::shard::replication::full_page;
 
@@ -174,6 +176,40 @@ fn a_flush_removes_all_earlier_writes_and_no_later_one() {
         assert!((30..=answered_at + 1).contains(&listed[0]), "{listed:?}");
         assert!(listed[0] as u64 == deleted && is_consecutive(&listed), "{deleted}, {listed:?}");
     }
+}
+
+/// A cluster with so many keys and so slow a network that their scan takes seconds.
+fn slow_world(keys: usize) -> World {
+    let mut world = World::new(1, 3, 1, 3, 1, Faults::default());
+    let tickets: Vec<_> = (1_000_000..).take(keys).map(|it| world.ask(0, 0, set(it))).collect();
+    world.run();
+    assert!(tickets.iter().all(|ticket| world.replies[ticket].has_written()));
+    world.distance_us = 40_000;
+    world
+}
+
+#[test]
+fn a_count_and_a_second_flush_wait_for_a_long_flush_while_writers_go_on() {
+    let (world, mut writer) = (&mut slow_world(8_000), Writer::new(true));
+    let (first, began) = (world.ask(0, 0, flush()), world.now.mono);
+    wait(world, 1_500);
+    let second = world.ask(2, 0, flush());
+    let reply = writer.beside(world, count());
+    assert!(matches!(reply, Reply::Count(0..=2)), "{reply:?}");
+    assert!(world.now.mono.ms_since(began) > 1_500 + u64::from(SCAN_TIMEOUT_MS));
+    assert!(writer.acknowledged > 10, "{}", writer.acknowledged);
+    world.run();
+    assert!([first, second].iter().all(|it| matches!(world.replies[it], Reply::Count(_))));
+}
+
+#[test]
+fn writers_wait_for_a_script_whose_listing_outlasts_their_timeout() {
+    let (world, mut writer) = (&mut slow_world(8_000), Writer::new(false));
+    let (script, began) = ("EVAL return(#redis.call('keys','1??????')) 0", world.now.mono);
+    world.distance_us = 150_000;
+    assert_eq!(value(&writer.beside(world, request(run_of(script)))), Value::Integer(8_000));
+    assert!(world.now.mono.ms_since(began) > WRITE_TIMEOUT_MS.into());
+    writer.run_for(world, 2);
 }
 
 #[test]

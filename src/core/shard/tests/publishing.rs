@@ -1,12 +1,16 @@
 //! Published messages have one order at all subscribers, or the subscriber is disconnected.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::harness::world::{World, node_id};
-use super::redis::{cluster, pass};
+use super::redis::{block, cluster, pass, request, run_of, say, value};
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Fault, Op, Reply, Request};
+use crate::hash::Key;
 use crate::redis::pubsub::{Change, Subscriber, Topic};
+use crate::redis::{Evaluated, Value};
 use crate::shard::protocol::Ticket;
 
 const SHARDS: u16 = 2;
@@ -118,5 +122,73 @@ fn only_the_loss_of_a_node_that_has_published_disconnects_subscribers() {
         world.crash(1);
         world.publish();
         assert_eq!(heard(&mut world, 2), (vec!["a".into()], is_disconnected));
+    }
+}
+
+#[test]
+fn transactions_on_one_key_publish_in_the_order_of_their_commits() {
+    let script = "redis.call('publish','news',redis.call('incr',KEYS[1]));return(0)";
+    let world = &mut subscribed();
+    // Some stay in the log of the counter, and the others are decided by that log or by another.
+    let kinds = ["1 n", "2 n a", "2 n b"].map(|keys| format!("EVAL {script} {keys}"));
+    let elsewhere = format!("INCR a | {}", kinds[0]);
+    for round in 0..20 {
+        for (node, shard) in (0..3).flat_map(|node| [(node, 0), (node, 1)]) {
+            let transaction = match kinds.get((round + node + shard) % 4) {
+                Some(line) => run_of(line),
+                None => block(BTreeMap::new(), &elsewhere),
+            };
+            world.ask(node, shard, request(transaction));
+        }
+        pass(world, 2);
+    }
+    pass(world, 5_000);
+    let expected: Vec<Bytes> = (1..=120).map(|number| number.to_string().into()).collect();
+    for node in 0..3 {
+        assert_eq!(heard(world, node), (expected.clone(), false));
+    }
+}
+
+#[test]
+fn each_transaction_learns_the_receivers_of_its_own_messages() {
+    for keys in ["INCR a", "INCR a | INCR b"] {
+        let world = &mut subscribed();
+        // Across partitions, all but the first share a commit.
+        let channels = ["news", "other", "news", "news", "other"];
+        let tickets = channels.map(|channel| {
+            let lines = format!("PUBLISH {channel} m | {keys}");
+            world.ask(1, 1, request(block(BTreeMap::new(), &lines)))
+        });
+        pass(world, 100);
+        for (ticket, channel) in tickets.iter().zip(channels) {
+            let Value::Array(results) = value(&world.replies[ticket]) else { panic!("no array") };
+            assert_eq!(results[0], Value::Integer(if channel == "news" { 6 } else { 0 }), "{keys}");
+        }
+    }
+}
+
+#[test]
+fn a_transaction_whose_reply_is_lost_publishes_once() {
+    let publishes = "redis.call('publish','news','m')";
+    let kinds = [
+        block(BTreeMap::new(), "INCR k | PUBLISH news m"),
+        block(BTreeMap::new(), "INCR k | INCR a | PUBLISH news m"),
+        run_of(&format!("EVAL {publishes} 1 k")),
+    ];
+    for transaction in kinds {
+        let world = &mut subscribed();
+        say(world, 0, "INCR k");
+        let leader = world.place(&Key::plain("k")).1[0];
+        let other = (leader + 1) % 3;
+        let ticket = world.ask(other, 0, request(transaction));
+        while heard(world, leader).0.is_empty() {
+            assert!(world.step_once());
+        }
+        world.cut.insert((leader.min(other), leader.max(other)));
+        pass(world, 100);
+        world.cut.clear();
+        pass(world, 5_000);
+        assert!(Evaluated::in_reply(&world.replies[&ticket]).is_some());
+        assert_eq!(heard(world, leader).0, [""; 0]);
     }
 }

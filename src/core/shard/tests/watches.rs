@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::harness::world::World;
-use super::redis::{block, cluster, pass, request, say, value};
+use super::redis::{block, cluster, pass, request, run_of, say, value};
 use crate::api::transaction::watched_versions;
-use crate::api::{Command, Op, Reply, Request};
+use crate::api::{Command, Expiry, Op, Reply, Request, WriteContext};
 use crate::causality::Dot;
 use crate::hash::Key;
+use crate::limits::EXPIRED_KEPT_MS;
 use crate::redis::{Value, watch_forgotten};
 
 /// A transaction in the partition of the watched key, and one across partitions.
@@ -55,4 +56,42 @@ fn a_new_leader_that_cannot_tell_returns_an_error_and_applies_nothing() {
         assert_eq!(reply, Reply::Fault(watch_forgotten()), "{lines}");
     }
     assert_eq!(say(&mut world, node, "EXISTS {k}n a b"), Value::Integer(0));
+}
+
+#[test]
+fn a_key_that_comes_and_goes_within_one_transaction_has_changed() {
+    let world = &mut cluster(3, 1, 16);
+    for (lines, is_change) in [
+        ("SET k 1 | DEL k", true),
+        ("SET k 1 | DEL k | INCR a", true),
+        ("INCR a | RPUSH k 1 | LPOP k", true),
+        ("DEL k | INCR a", false),
+    ] {
+        let watched = watch(world, 0, "k");
+        world.call(1, request(block(BTreeMap::new(), lines)));
+        for own in BLOCKS {
+            let result = value(&world.call(0, request(block(watched.clone(), own))));
+            assert_eq!(result == Value::NullArray, is_change, "{lines}; {own}");
+        }
+    }
+}
+
+#[test]
+fn a_watch_that_outlasts_a_purge_holds_only_if_no_value_can_have_expired() {
+    let (key, value) = (Key::plain("k"), "v".into());
+    let plain = Op::Put { key, value, context: WriteContext::Known, expiry: Expiry::After(10) };
+    for (write, holds) in [
+        (Request::new(plain), false),
+        (request(run_of("SET k v NX PX 10")), false),
+        (request(run_of("INCR {k}other")), true),
+    ] {
+        let world = &mut cluster(3, 1, 16);
+        let watched = watch(world, 0, "k");
+        assert!(world.call(1, write).has_written());
+        pass(world, 2 * EXPIRED_KEPT_MS);
+        for own in BLOCKS {
+            let reply = world.call(0, request(block(watched.clone(), own)));
+            assert_eq!(reply.has_written(), holds, "{own}: {reply:?}");
+        }
+    }
 }

@@ -15,7 +15,7 @@ use super::{Version, own, own_slots, search, transaction};
 use crate::api::audience::{Audience, Dismissal};
 use crate::api::collection::Kind;
 use crate::api::{
-    Consistency, Denial, Fault, Port, Read, Rejection, Reply, RequestId, Session, Written,
+    Consistency, Denial, Fault, Outcome, Port, Read, Rejection, Reply, RequestId, Session, Written,
 };
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
@@ -400,7 +400,7 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply]) {
 /// Writes the result of a multi-page scan.
 fn keys(writer: &mut Writer<'_>, body: &Body, walked: Walked) {
     match (body, &walked.fault) {
-        (Body::Flushed, Some(fault)) => {
+        (Body::Flushed, Some(fault)) if walked.count > 0 || fault.outcome() != Outcome::Refused => {
             let (line, count) = (error_line(fault), walked.count);
             return writer.error(&format!("{line}; {count} keys were deleted; repeat the command"));
         }

@@ -15,7 +15,7 @@ use crate::causality::{VersionVector, written_ms};
 use crate::hash::Token;
 use crate::limits::{PAGE_KEYS_MAX, VERIFY_TIMEOUT_MS};
 use crate::redis::options::ExpiryOption;
-use crate::redis::{Arguments, Refusal, bad_cursor, not_an_integer, syntax_error};
+use crate::redis::{Arguments, Refusal, bad_cursor, error, not_an_integer, syntax_error};
 use crate::wire::call::Contents;
 use crate::wire::check;
 
@@ -181,6 +181,9 @@ pub(super) fn consistency(
     arguments: Arguments<'_>,
     session: &mut Session,
 ) -> Result<Body, Refusal> {
+    if arguments.len() == 2 {
+        return Err(error("syntax error; send KV.CONSISTENCY LEVEL and then the name of a level"));
+    }
     if let Some(level) = options(arguments, 1, &["level"])?.level {
         session.level = Some(level);
     }

@@ -16,7 +16,6 @@ pub(super) struct Footprint(BTreeMap<Key, Earlier>);
 struct Earlier {
     change: Change,
     was_read: bool,
-    has_value: bool,
 }
 
 /// What one transaction has done to a key.
@@ -24,8 +23,6 @@ struct Earlier {
 pub(crate) enum Access {
     Read,
     Write,
-    /// It has removed a value that an earlier transaction wrote.
-    DeleteAfterWrite,
     /// Without looking, it has replaced a stored value that an earlier transaction read.
     OverwriteAfterRead,
 }
@@ -35,8 +32,7 @@ impl Footprint {
     pub(super) fn add(&mut self, key: &Key, state: &mut KeyState) {
         if !self.0.contains_key(key) {
             let KeyState { change, was_read, .. } = *state;
-            let has_value = state.stored.is_some();
-            self.0.insert(key.clone(), Earlier { change, was_read, has_value });
+            self.0.insert(key.clone(), Earlier { change, was_read });
             (state.change, state.was_read) = (Change::None, false);
         }
     }
@@ -71,14 +67,11 @@ impl Keyspace<'_> {
         Some(accesses.collect()).filter(|_| is_quick)
     }
 
-    /// Whether one of the transactions that have ended has written a key.
-    pub(crate) fn is_written(&self, key: &Key) -> bool {
-        self.keys.get(key).is_some_and(|state| state.change != Change::None)
-    }
-
-    /// Whether a key exists. This does not count as a read.
-    pub(crate) fn has_value(&self, key: &Key) -> bool {
-        self.keys.get(key).is_some_and(|state| state.stored.is_some())
+    /// Whether one of the transactions that have ended has changed a key. Deleting an absent key
+    /// changes nothing.
+    pub(crate) fn has_changed(&self, key: &Key) -> bool {
+        let state = self.keys.get(key);
+        state.is_some_and(|state| state.was_set || state.existed && state.change != Change::None)
     }
 }
 
@@ -86,8 +79,6 @@ impl Earlier {
     fn access(self, now: &KeyState) -> Access {
         if now.change == Change::None {
             Access::Read
-        } else if self.change == Change::Value && self.has_value && now.stored.is_none() {
-            Access::DeleteAfterWrite
         } else if self.was_read && !now.was_read {
             Access::OverwriteAfterRead
         } else {

@@ -107,6 +107,8 @@ struct KeyState {
     was_read: bool,
     /// Whether the key had a value before the transaction.
     existed: bool,
+    /// Whether a command has given it a value, which may be gone again.
+    was_set: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -313,9 +315,9 @@ impl<'k> Keyspace<'k> {
     pub(crate) fn into_effects(self) -> impl Iterator<Item = (Key, Effect)> + use<> {
         let environment = self.environment;
         let changed = self.keys.into_entries().filter(|(_, state)| state.change != Change::None);
-        changed.map(move |(key, KeyState { stored, change, .. })| {
+        changed.map(move |(key, KeyState { stored, change, was_set, .. })| {
             let effect = |it: Stored| it.into_effect(&environment, change == Change::Expiry);
-            (key, stored.map_or(Effect::Delete, effect))
+            (key, stored.map_or(Effect::Delete { was_set }, effect))
         })
     }
 
@@ -456,7 +458,7 @@ impl<'k> Keyspace<'k> {
             self.pages.with_cursor(trees, limits, |cursor| (work(cursor), cursor.is_changed));
         let (bytes, written, is_empty) = (trees.bytes(), trees.written_bytes(), trees.is_empty());
         if is_changed {
-            state.change = Change::Value;
+            (state.change, state.was_set) = (Change::Value, true);
             self.journal.iter_mut().for_each(|it| it.note(key, previous, Edit::Elements));
         }
         state.stored.take_if(|_| is_empty);
@@ -549,6 +551,7 @@ impl<'k> Keyspace<'k> {
         self.note(key, Edit::Whole);
         let state = self.state(key);
         (state.stored, state.change) = ((!is_expired).then_some(stored), Change::Value);
+        state.was_set |= !is_expired;
     }
 
     /// Changes the expiry of a key that exists. One in the past deletes it.
@@ -660,6 +663,7 @@ impl<'k> Keyspace<'k> {
 
 impl KeyState {
     fn new(stored: Option<Stored>) -> Self {
-        Self { existed: stored.is_some(), stored, change: Change::None, was_read: false }
+        let existed = stored.is_some();
+        Self { existed, stored, change: Change::None, was_read: false, was_set: false }
     }
 }

@@ -28,7 +28,10 @@ pub(in crate::redis::eval) enum Data {
 /// What a transaction does to one key. An `expiry_ms` of 0 means none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    Delete,
+    Delete {
+        /// Whether the transaction had stored a value, so that even an absent key has changed.
+        was_set: bool,
+    },
     Store {
         kind: Kind,
         payload: Bytes,
@@ -37,10 +40,11 @@ pub(crate) enum Effect {
         keeps_value: bool,
     },
     /// Stores a collection that has changed, and needs pages.
-    StoreInPages {
-        collection: Box<Paged>,
-        expiry_ms: u64,
-    },
+    StoreInPages { collection: Box<Paged>, expiry_ms: u64 },
+}
+
+impl Effect {
+    pub(crate) const DELETE: Self = Self::Delete { was_set: false };
 }
 
 impl Stored {

@@ -74,7 +74,7 @@ impl Store {
             self.writes += 1;
             self.entry = match effect {
                 Effect::Store { payload, .. } => Some(entry(payload)),
-                Effect::Delete | Effect::StoreInPages { .. } => None,
+                Effect::Delete { .. } | Effect::StoreInPages { .. } => None,
             };
         }
         result

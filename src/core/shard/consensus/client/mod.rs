@@ -358,6 +358,9 @@ impl Submission {
                 if !self.is_final(asked.0, &reply) && self.may_be_applied() {
                     return client.wait(self);
                 }
+                if self.attempts > 1 {
+                    self.drop_messages(cx, asked.1, &mut reply);
+                }
                 absent::complete_reply(&mut reply, &self.job.task, cx.view, self.partition);
                 client.set_leader(self.partition, asked.1);
                 client.stalls.on_reply(self.partition);
@@ -384,6 +387,19 @@ impl Submission {
                     client.wait(self);
                 }
             }
+        }
+    }
+
+    /// Drops the messages in the result of an earlier attempt. If another leader may have run that
+    /// attempt, subscribers must learn that they may have missed them.
+    #[cold]
+    fn drop_messages(&self, cx: &mut Context<'_>, leader: NodeId, reply: &mut Reply) {
+        let is_repeated_commit = self.job.task.step().is_some_and(|it| !it.messages.is_empty())
+            && matches!(reply, Reply::Internal(InternalReply::Step(step))
+                if matches!(**step, StepReply::Done(_) | StepReply::FirstResult(_)));
+        let has_other_leader = self.is_uncertain || self.open.iter().any(|open| open.1 != leader);
+        if self.job.take_messages(reply).is_some() || is_repeated_commit {
+            *cx.has_dropped_messages |= has_other_leader;
         }
     }
 

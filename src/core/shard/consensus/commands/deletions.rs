@@ -4,15 +4,19 @@
 //! log instead. EXEC returns null if the key was deleted after it, and an error if the leader
 //! cannot tell. Libraries retry only after a null, so the error must be rare. The leader follows a
 //! watched key for at least [`WATCH_MS`], whatever happens to other keys.
+//!
+//! A value that expires needs no delete, and is purged without a trace after a while. So a watch
+//! that is old enough for that holds only if no such value can have been written to its partition.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Workspace;
 use crate::api::Read;
 use crate::bounds::Bound;
-use crate::causality::Dot;
+use crate::causality::{Actor, Dot};
 use crate::hash::{Key, Token};
 use crate::marks::sometimes;
+use crate::shard::protocol::encode;
 
 /// The fewest deletes that a log remembers, however many partitions there are.
 const DELETIONS_MIN: usize = 64;
@@ -48,9 +52,11 @@ pub(crate) struct Deletions {
     watched: Option<Box<[BTreeMap<Token, Absence>; 2]>>,
     /// When the newer generation began, in milliseconds since the Unix epoch.
     generation_ms: u64,
+    /// The log has written no value with a TTL after the dot with this sequence number.
+    last_expiring: u64,
 }
 
-/// Reads a key for WATCH.
+/// Reads a key for WATCH. If it is absent, the context of the result is its encoded version.
 pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
     // A value that has expired before the WATCH must be deleted before its position too.
     workspace.settle(key, true);
@@ -69,11 +75,36 @@ pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
             *older = std::mem::take(newer);
             deletions.generation_ms = unix_ms;
         }
-        if position.seq > 0 {
-            read.vector_clock.raise_to(position);
-        }
+        let witness = Dot { actor: Actor(unix_ms), seq: plain_writes(workspace, key) };
+        read.context = encode(&vec![Dot::default(), position, witness]);
     }
     read
+}
+
+/// What has happened to a key that is absent, as it was when the log was at `position`. The fields
+/// of the `witness` are the time of the WATCH and the number of plain writes by then.
+pub(super) fn judge(
+    workspace: &Workspace,
+    key: &Key,
+    position: Dot,
+    witness: Option<Dot>,
+) -> Watched {
+    let deletions = &workspace.deletions;
+    let seq = if position.actor == deletions.since.actor { position.seq } else { 0 };
+    let may_be_purged = witness.is_some_and(|Dot { actor: Actor(watched_ms), seq: writes }| {
+        // The margin is for a replica whose cluster time is ahead.
+        workspace.unix_ms.saturating_sub(watched_ms) >= Bound::ExpiredKeptMs.get() / 10 * 9
+            && (deletions.last_expiring > seq || writes != plain_writes(workspace, key))
+    });
+    let found = deletions.since_position(key.token, seq);
+    if may_be_purged { found.max(Watched::Unknown) } else { found }
+}
+
+/// A number that changes with every plain write to the partition of a key.
+fn plain_writes(workspace: &Workspace, key: &Key) -> u64 {
+    let clock = workspace.object(key).vector_clock();
+    let plain = clock.iter().filter(|(actor, _)| !actor.is_log());
+    plain.fold(0, |sum, (_, seq)| sum.wrapping_add(seq))
 }
 
 impl Deletions {
@@ -81,7 +112,14 @@ impl Deletions {
     pub(crate) fn new(since: Dot, partitions: u16) -> Self {
         let most = Bound::WatchedDeletes.count();
         let capacity = (most / usize::from(partitions)).max(DELETIONS_MIN).min(most);
-        Self { since, capacity, ..Self::default() }
+        Self { since, capacity, last_expiring: since.seq, ..Self::default() }
+    }
+
+    #[inline]
+    pub(super) fn on_value(&mut self, dot: Dot, expiry_ms: u64) {
+        if expiry_ms != 0 {
+            self.last_expiring = dot.seq;
+        }
     }
 
     pub(super) fn record(&mut self, dot: Dot, token: Token) {
@@ -111,9 +149,8 @@ impl Deletions {
         }
     }
 
-    /// Whether an absent key was deleted after the log was at `position`.
-    pub(super) fn judge(&self, token: Token, position: Dot) -> Watched {
-        let seq = if position.actor == self.since.actor { position.seq } else { 0 };
+    /// Whether an absent key was deleted after the dot with this sequence number.
+    fn since_position(&self, token: Token, seq: u64) -> Watched {
         let mut generations = self.watched.iter().flat_map(|generations| &**generations);
         let mut later = self.keys.iter().rev().take_while(|(other, _)| *other > seq);
         match generations.find_map(|watched| watched.get(&token)) {

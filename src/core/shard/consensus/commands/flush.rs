@@ -32,7 +32,7 @@ pub(crate) fn delete_flushed(
         let delete = Command::DeleteMany { keys: vec![key.clone()] };
         write(workspace, &delete, false).expect("one delete needs no room");
     } else {
-        workspace.apply(key, Effect::Delete);
+        workspace.apply(key, Effect::DELETE);
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) fn delete_old(workspace: &mut Workspace, delete: &DeleteOld) -> Resul
         let keys = doomed.into_iter().cloned().collect();
         return write(workspace, &Command::DeleteMany { keys }, false);
     }
-    let delete = |key| (workspace.partition, workspace.apply(key, Effect::Delete));
+    let delete = |key| (workspace.partition, workspace.apply(key, Effect::DELETE));
     Ok(Reply::BatchWritten {
         count,
         isolated: true,

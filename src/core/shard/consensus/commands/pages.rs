@@ -50,7 +50,7 @@ impl Workspace {
         self.check_room(&effects)?;
         let (mut pages, mut owners, mut garbage) = (Vec::new(), Vec::new(), Vec::new());
         for (seq, (key, effect)) in (self.last().seq + 1..).zip(&mut effects) {
-            *effect = match std::mem::replace(effect, Effect::Delete) {
+            *effect = match std::mem::replace(effect, Effect::DELETE) {
                 Effect::StoreInPages { collection, expiry_ms } => {
                     let kind = collection.kind();
                     let mut sealed =
@@ -64,7 +64,7 @@ impl Workspace {
                     garbage.append(&mut sealed.detached);
                     Effect::Store { kind, payload: sealed.head, expiry_ms, keeps_value: false }
                 }
-                other @ (Effect::Delete | Effect::Store { .. }) => other,
+                other @ (Effect::Delete { .. } | Effect::Store { .. }) => other,
             };
             if let Effect::Store { kind, payload, .. } = effect
                 && let Some(Head { generation, .. }) = Head::decode(*kind, payload)

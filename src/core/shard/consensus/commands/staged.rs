@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Watched;
+use super::deletions::{self, Watched};
 use super::directory::Directory;
 use super::workspace::{Effects, Workspace};
 use crate::api::Fault;
@@ -50,7 +50,8 @@ pub(crate) struct StagedWrite {
     /// The pages of the written value. They need an owner even if the value has expired already.
     generation: Option<Generation>,
     /// Until this time, only a delete can remove the value that the transaction has read. It is 0
-    /// if the write does not depend on a value, or is a sibling of concurrent deletes.
+    /// if the write does not depend on a value, or is a sibling of concurrent deletes. For a
+    /// delete, any other time means that the key has had a value, if only within the transaction.
     basis_lasts_until_ms: u64,
 }
 
@@ -89,7 +90,7 @@ impl Workspace {
             None if has_lost_only_losers(&shown, version) && hides_losers() => Watched::Unchanged,
             // The read has deleted what had expired, so even an expired value is new.
             Some(position) if self.object(key).entries.is_empty() => {
-                self.deletions.judge(key.token, position)
+                deletions::judge(self, key, position, version.get(2).copied())
             }
             _ => Watched::Changed,
         }
@@ -144,7 +145,7 @@ impl Workspace {
                 read = &*self;
             }
             let basis = read.value(&key).filter(|_| is_ordered && !is_blind);
-            let basis_lasts_until_ms = basis.map_or(0, |entry| lasts_until_ms(entry.expiry_ms));
+            let mut basis_lasts_until_ms = basis.map_or(0, |entry| lasts_until_ms(entry.expiry_ms));
             let generation = if let Effect::Store { kind, payload, .. } = &effect {
                 Head::decode(*kind, payload).map(|head| head.generation)
             } else {
@@ -155,9 +156,13 @@ impl Workspace {
             draft.round = self.round.take();
             draft.blind.extend((is_blind && view.has_sites()).then(|| key.bytes.clone()));
             draft.only_sets = is_blind;
+            let was_set = effect != Effect::DELETE;
             draft.apply(&key, effect);
             (self.round, self.adds) = (draft.round.take(), self.adds || draft.adds);
             let mut object = draft.object(&key).clone();
+            if was_set && object.entries.is_empty() {
+                basis_lasts_until_ms = u64::MAX;
+            }
             if self.round.is_none()
                 && let Some(entry) = object.entries.first_mut()
             {
@@ -225,11 +230,12 @@ impl Workspace {
         object.ctx.raise_to(dot);
         for entry in &mut object.entries {
             entry.dot = dot;
+            self.deletions.on_value(dot, entry.expiry_ms);
             if planted(Bug::FreshTimestamp) {
                 entry.hlc = self.hlc;
             }
         }
-        if !current.entries.is_empty() && object.entries.is_empty() {
+        if object.entries.is_empty() && (!current.entries.is_empty() || basis_lasts_until_ms > 0) {
             self.deletions.record(dot, key.token);
         }
         self.adds |= !object.entries.is_empty();
@@ -247,8 +253,10 @@ impl Workspace {
 }
 
 fn effect(change: Change) -> Effect {
-    let Change::Store { value: KeyValue { kind, payload, expiry_ms }, keeps_value } = change else {
-        return Effect::Delete;
-    };
-    Effect::Store { kind, payload, expiry_ms, keeps_value }
+    match change {
+        Change::Delete { was_set } => Effect::Delete { was_set },
+        Change::Store { value: KeyValue { kind, payload, expiry_ms }, keeps_value } => {
+            Effect::Store { kind, payload, expiry_ms, keeps_value }
+        }
+    }
 }

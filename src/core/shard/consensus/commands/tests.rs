@@ -172,6 +172,7 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
             needs_listing: false,
             requests: Box::default(),
             is_traced: false,
+            orders_messages: false,
             receivers: None,
             relocation: None,
             listing: None,

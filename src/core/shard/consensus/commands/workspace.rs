@@ -281,7 +281,7 @@ impl Workspace {
         for (key, effect) in effects {
             names += ITEM_BYTES + key.bytes.len() + DOT_BYTES * self.object(key).ctx.len();
             values += match effect {
-                Effect::Delete => 0,
+                Effect::Delete { .. } => 0,
                 Effect::Store { payload, .. } => ITEM_BYTES + payload.len(),
                 Effect::StoreInPages { collection, .. } => ITEM_BYTES + collection.written_bytes(),
             };
@@ -306,14 +306,14 @@ impl Workspace {
             Effect::Store { payload, .. } if self.growth(key, effect) > Growth::None => {
                 payload.len()
             }
-            Effect::Store { .. } | Effect::Delete => 0,
+            Effect::Store { .. } | Effect::Delete { .. } => 0,
         }
     }
 
     /// The room that an effect needs. Removing members from a collection counts as a delete.
     fn growth(&self, key: &Key, effect: &Effect) -> Growth {
         let (kind, bytes) = match effect {
-            Effect::Delete => return Growth::None,
+            Effect::Delete { .. } => return Growth::None,
             Effect::Store { keeps_value: true, .. } => return Growth::Disk,
             Effect::Store { kind, payload, .. } => (*kind, collection::bytes(*kind, payload)),
             Effect::StoreInPages { collection, .. }
@@ -362,7 +362,7 @@ impl Workspace {
         self.keep_original(key);
         let keeps_value = matches!(effect, Effect::Store { keeps_value: true, .. });
         match (effect, keeps_value.then(|| self.value(key)).flatten()) {
-            (Effect::Delete, _) => self.replace(key, None),
+            (Effect::Delete { was_set }, _) => self.remove(key, was_set),
             (Effect::StoreInPages { .. }, _) => unreachable!("its pages are written first"),
             // The value keeps its timestamp, so that a concurrent plain write wins over it.
             (Effect::Store { payload, expiry_ms, .. }, Some(old)) => {
@@ -410,10 +410,25 @@ impl Workspace {
         if is_ordered {
             entry.mark_as(Overwrite::AllValues);
         }
-        let entry = Some(entry).filter(|entry| !entry.is_expired(self.unix_ms));
-        self.adds |= entry.is_some();
-        self.bytes += key.bytes.len() + entry.as_ref().map_or(0, |entry| entry.payload.len());
-        self.replace(key, entry)
+        self.bytes += key.bytes.len();
+        if entry.is_expired(self.unix_ms) {
+            return self.remove(key, true);
+        }
+        (self.adds, self.bytes) = (true, self.bytes + entry.payload.len());
+        let expiry_ms = entry.expiry_ms;
+        let dot = self.replace(key, Some(entry));
+        self.deletions.on_value(dot, expiry_ms);
+        dot
+    }
+
+    /// Deletes a key. WATCH notices that if the key had a value, or `was_set` by the same command.
+    fn remove(&mut self, key: &Key, was_set: bool) -> Dot {
+        let is_change = was_set || !self.object(key).entries.is_empty();
+        let dot = self.replace(key, None);
+        if is_change && !key.bucket.is_internal() {
+            self.deletions.record(dot, key.token);
+        }
+        dot
     }
 
     /// Writes or deletes one of the log's internal keys. This is allowed even on a full disk.
@@ -443,7 +458,7 @@ impl Workspace {
             Some(entry) => {
                 self.set_entry(key, Entry { rid: 0, path: Bytes::new(), ..entry }, false)
             }
-            None => self.replace(key, None),
+            None => self.remove(key, false),
         };
     }
 
@@ -480,9 +495,6 @@ impl Workspace {
             if let Some(entry) = &mut entry {
                 entry.set_round(round);
             }
-        }
-        if entry.is_none() && !key.bucket.is_internal() && !self.object(key).entries.is_empty() {
-            self.deletions.record(Dot { seq: self.last.seq + 1, ..self.last }, key.token);
         }
         let (dot, object) = self.next_dot(key);
         if entry.is_none() {

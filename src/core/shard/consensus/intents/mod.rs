@@ -116,6 +116,11 @@ impl Intents {
         !self.ledger.intents.is_empty()
     }
 
+    /// Whether an attempt has committed at this home, and is not forgotten yet.
+    pub(super) fn has_decision(&self, id: AttemptId) -> bool {
+        self.ledger.decisions.iter().any(|decision| decision.id == id)
+    }
+
     /// Whether the current round has changed the ledger.
     pub(super) fn has_changed(&self) -> bool {
         self.changes.is_some()

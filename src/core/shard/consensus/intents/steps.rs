@@ -198,7 +198,7 @@ impl StepRun<'_, '_, '_, '_> {
             return Ok(if is_intact { StepReply::Done(Vec::new()) } else { StepReply::Conflict });
         }
         // The home keeps the permit of an attempt that has committed.
-        if self.intents.ledger.decisions.iter().any(|decision| decision.id == step.id) {
+        if self.intents.has_decision(step.id) {
             return Ok(StepReply::Conflict);
         }
         // Only the home knows whether a retry has taken effect before.
@@ -246,7 +246,7 @@ impl StepRun<'_, '_, '_, '_> {
         others: &[PartitionId],
         result: &Bytes,
     ) -> Outcome {
-        if self.intents.ledger.decisions.iter().any(|decision| decision.id == step.id) {
+        if self.intents.has_decision(step.id) {
             return Ok(self.done_before());
         }
         let has_permit = self.intents.permits.is_valid(step.id, permit);

@@ -58,7 +58,7 @@ impl Leader {
             && !self.proposer.decide_alone(env, replica, head, &entry, &[])
         {
             self.proposer.propose(env, replica, entry);
-            let pending = PendingReply::new(waiter, reply, key_events);
+            let pending = PendingReply::new(waiter, reply, key_events, false);
             let pending = vec![PendingReply { has_session: false, ..pending }];
             self.replies.push(pending, &self.proposer, self.proposer.next_serial(), false);
             return AtOnce::Proposed;

@@ -19,6 +19,7 @@ mod handoff;
 pub(super) mod invariants;
 mod offer;
 mod proposer;
+mod publication;
 mod pushes;
 mod replies;
 mod requests;
@@ -244,13 +245,14 @@ impl Leader {
         std::mem::take(&mut self.pushes).send_all(env);
         self.requests.blocked.wake_all();
         self.requests.wake_clients(env);
-        answer_all(env, self.into_answers(next));
+        let answers = self.into_answers(env.cx, next);
+        answer_all(env, answers);
     }
 
     /// Steps down, and returns the answers instead of sending them.
-    pub(super) fn into_answers(mut self, next: Option<NodeId>) -> Answers {
+    pub(super) fn into_answers(mut self, cx: &mut Context<'_>, next: Option<NodeId>) -> Answers {
         self.reset_round();
-        let mut answers = self.replies.abandon(next, |_| true);
+        let mut answers = self.replies.abandon(cx, next, |_| true);
         answers.extend(self.requests.queued().map(|waiter| (waiter.caller, Done::Elsewhere(next))));
         answers.extend(self.pushes.into_answers());
         answers

@@ -4,9 +4,11 @@
 //! command that is sent after the reply now finds the key as they have left it. The push is already
 //! decided, so its reply is sent anyway once the clients have had their time.
 
+use super::publication::Publication;
 use super::replies::{Answers, PendingReply};
 use super::requests::Requests;
 use crate::causality::Dot;
+use crate::shard::calls::OperationId;
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::Seq;
 use crate::shard::protocol::consensus::Done;
@@ -14,7 +16,10 @@ use crate::shard::replication::key_events;
 use crate::time::Mono;
 
 #[derive(Debug, Default)]
-pub(super) struct Pushes(Vec<Push>);
+pub(super) struct Pushes {
+    held: Vec<Push>,
+    last_publication: Option<OperationId>,
+}
 
 #[derive(Debug)]
 struct Push {
@@ -28,7 +33,7 @@ struct Push {
 
 impl Pushes {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.held.is_empty()
     }
 
     /// Sends a reply that is safe, or keeps it if its request has woken a client.
@@ -40,12 +45,16 @@ impl Pushes {
         copies: usize,
         depends_on: Seq,
     ) {
+        if !matches!(reply.publication, Publication::Unrelated) {
+            let times = (depends_on, reply.caller.deadline);
+            reply.publication.begin(env.cx, &mut self.last_publication, times);
+        }
         if reply.woken.is_empty() {
             return reply.send(env, copies, depends_on);
         }
         // The events of the push come before those of the pops.
         key_events::announce(env.cx, depends_on, std::mem::take(&mut reply.key_events));
-        self.0.push(Push { reply, copies, depends_on, since: env.now(), served_by: None });
+        self.held.push(Push { reply, copies, depends_on, since: env.now(), served_by: None });
     }
 
     /// Sends the replies that need wait no longer. `last` is the end of the newest entry.
@@ -62,23 +71,23 @@ impl Pushes {
             push.served_by.is_some_and(|dot| env.has_applied(dot))
                 || push.end(requests.blocked.turn_ms()) <= now
         };
-        let due: Vec<Push> = self.0.extract_if(.., is_due).collect();
-        Self(due).send_all(env);
+        let held = self.held.extract_if(.., is_due).collect();
+        Self { held, last_publication: None }.send_all(env);
     }
 
     pub(super) fn send_all(self, env: &mut Env<'_, '_>) {
-        for push in self.0 {
+        for push in self.held {
             push.reply.send(env, push.copies, push.depends_on);
         }
     }
 
     /// What the callers are told if nothing can be sent any more.
     pub(super) fn into_answers(self) -> Answers {
-        self.0.into_iter().map(|push| (push.reply.caller, Done::Unknown)).collect()
+        self.held.into_iter().map(|push| (push.reply.caller, Done::Unknown)).collect()
     }
 
     pub(super) fn deadline(&self, turn_ms: u64) -> Option<Mono> {
-        self.0.iter().map(|push| push.end(turn_ms)).min()
+        self.held.iter().map(|push| push.end(turn_ms)).min()
     }
 }
 

@@ -9,14 +9,16 @@
 
 use super::former::FormerReplicas;
 use super::proposer::{Proposer, Term};
+use super::publication::{HeldReply, Publication};
 use super::pushes::Pushes;
 use super::requests::{Caller, Turn, Waiter};
 use crate::api::Reply;
 use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, planted};
 use crate::redis::notifications::KeyEvent;
+use crate::shard::calls::Context;
 use crate::shard::consensus::env::Env;
-use crate::shard::protocol::consensus::{Body, Done, EntryId, Job, Phase, reads};
+use crate::shard::protocol::consensus::{Body, Done, EntryId, Envelope, Job, Phase, reads};
 use crate::shard::protocol::{Copies, Seq, byte};
 use crate::shard::replication::key_events;
 
@@ -48,6 +50,7 @@ pub(super) struct PendingReply {
     pub(super) copies: Copies,
     pub(super) has_session: bool,
     pub(super) key_events: Vec<KeyEvent>,
+    pub(super) publication: Publication,
     /// The request, if it may have to run again: it is part of an offer, or needs a recheck.
     pub(super) job: Option<Box<Job>>,
     /// Whether the request is a prepare whose keys are yet to be checked under their lock
@@ -141,13 +144,15 @@ impl Replies {
 
     /// A new ballot cannot confirm what was read in the old one: those requests start again.
     pub(super) fn return_unconfirmed(&mut self, env: &mut Env<'_, '_>) {
-        let answers = self.abandon(Some(env.me), |round| !round.is_safe && round.entry.is_none());
+        let answers =
+            self.abandon(env.cx, Some(env.me), |round| !round.is_safe && round.entry.is_none());
         answer_all(env, answers);
     }
 
     /// A new ballot has recovered this entry. The fate of another undecided one is not known.
     pub(super) fn keep_only(&mut self, env: &mut Env<'_, '_>, id: EntryId) {
-        let answers = self.abandon(Some(env.me), |round| !round.is_safe && round.entry != Some(id));
+        let answers =
+            self.abandon(env.cx, Some(env.me), |round| !round.is_safe && round.entry != Some(id));
         answer_all(env, answers);
         self.confirm_offer();
     }
@@ -155,12 +160,15 @@ impl Replies {
     /// Takes out some rounds, and returns what their callers are told.
     pub(super) fn abandon(
         &mut self,
+        cx: &mut Context<'_>,
         next: Option<NodeId>,
         is_abandoned: impl Fn(&RoundReplies) -> bool,
     ) -> Answers {
         let mut answers = Vec::new();
         for round in self.0.extract_if(.., |round| is_abandoned(round)) {
             let result = round.entry.map_or(Done::Elsewhere(next), |_| Done::Unknown);
+            *cx.has_dropped_messages |=
+                round.entry.is_some() && round.pending.iter().any(PendingReply::has_messages);
             answers.extend(round.pending.iter().map(|pending| (pending.caller, result.clone())));
         }
         answers
@@ -230,6 +238,7 @@ impl Replies {
                 let result = round
                     .entry
                     .map_or_else(|| Done::Refused(term.too_slow(env)), |_| Done::Unknown);
+                *env.cx.has_dropped_messages |= round.entry.is_some() && pending.has_messages();
                 pending.caller.answer(env, result);
             }
         }
@@ -238,10 +247,16 @@ impl Replies {
 }
 
 impl PendingReply {
-    pub(super) fn new(waiter: &Waiter, reply: Reply, key_events: Vec<KeyEvent>) -> Self {
+    pub(super) fn new(
+        waiter: &Waiter,
+        mut reply: Reply,
+        key_events: Vec<KeyEvent>,
+        is_replayed: bool,
+    ) -> Self {
         let Job { copies, has_session, .. } = *waiter.job;
         Self {
             caller: waiter.caller,
+            publication: Publication::of(&waiter.job, &mut reply, is_replayed),
             reply: Box::new(reply),
             copies,
             has_session,
@@ -252,8 +267,12 @@ impl PendingReply {
         }
     }
 
+    fn has_messages(&self) -> bool {
+        matches!(self.publication, Publication::Unsent(_))
+    }
+
     pub(super) fn send(self, env: &mut Env<'_, '_>, copies: usize, mut depends_on: Seq) {
-        let Self { caller, mut reply, has_session, key_events, .. } = self;
+        let Self { caller, mut reply, has_session, key_events, publication, .. } = self;
         key_events::announce(env.cx, depends_on, key_events);
         set_acks(&mut reply, || copies.max(env.quorums.majority()));
         if has_session {
@@ -263,7 +282,12 @@ impl PendingReply {
             }
         }
         let body = Body::Done { call: caller.call, result: Done::Reply(reply) };
-        env.send_after(depends_on, caller.node, body);
+        let Publication::Awaits { id, is_own } = publication else {
+            return env.send_after(depends_on, caller.node, body);
+        };
+        let (to, envelope) = (caller.node, Envelope::boxed(env.partition, body));
+        let held = HeldReply { depends_on, to, envelope, deadline: caller.deadline, is_own };
+        held.send_after(env.cx, id);
     }
 }
 

@@ -294,7 +294,7 @@ impl ConsensusLog {
     }
 
     /// Closes the log because this node is no longer a replica. Its callers must ask elsewhere.
-    pub(super) fn close(self) -> Vec<(Caller, Done)> {
+    pub(super) fn close(self, cx: &mut Context<'_>) -> Vec<(Caller, Done)> {
         let submitted = self.inbox.into_iter().filter_map(|(node, arrived, envelope)| {
             let (Body::Submit { call, .. } | Body::Resubmit { call, .. }) = envelope.body else {
                 return None;
@@ -310,7 +310,7 @@ impl ConsensusLog {
         });
         self.leader
             .into_iter()
-            .flat_map(|leader| leader.into_answers(None))
+            .flat_map(|leader| leader.into_answers(cx, None))
             .chain(submitted)
             .collect()
     }

@@ -23,6 +23,8 @@ use crate::time::Mono;
 
 /// The longest wait before another attempt, in milliseconds. Two flushes must not keep meeting.
 const BACKOFF_MS_MAX: u64 = 100;
+/// The attempts that a flush makes even if it has waited long for other flushes.
+const ATTEMPTS_MIN: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct AtomicFlushOp {
@@ -32,6 +34,7 @@ pub(super) struct AtomicFlushOp {
     /// The client's options, at the level that they resolve to.
     strict: Request,
     began: Mono,
+    failures: u32,
     stage: Stage,
 }
 
@@ -104,6 +107,7 @@ impl AtomicFlushOp {
             flush: flush.clone(),
             strict: Request { request_id: None, ..at_level(first) },
             began: cx.now.mono,
+            failures: 0,
             stage: Stage::FindingCut,
         });
         cx.start(operation.id, operation, Self::find_cut);
@@ -118,7 +122,9 @@ impl AtomicFlushOp {
             cx.latency.request_timeout_ms(SCAN_TIMEOUT_MS)
         };
         self.stage = Stage::FindingCut;
-        CutOp::begin_for_transaction(cx, cx.origin_of(self.id, 0), &self.flush.buckets, left_ms);
+        let (origin, timeout) =
+            (cx.origin_of(self.id, 0), (left_ms, !self.strict.is_timeout_chosen));
+        CutOp::begin_for_transaction(cx, origin, (&self.flush.buckets, cx.now.mono), timeout);
         Some(self)
     }
 
@@ -162,7 +168,8 @@ impl AtomicFlushOp {
         let is_chosen = self.strict.is_timeout_chosen;
         let patience_ms = if is_chosen { self.strict.left_ms.into() } else { SPANNING_TIMEOUT_MS };
         let spent_ms = cx.now.mono.ms_since(self.began);
-        if spent_ms >= patience_ms {
+        self.failures += 1;
+        if spent_ms >= patience_ms && (is_chosen || self.failures >= ATTEMPTS_MIN) {
             let problem = String::from("other clients kept writing while the flush began");
             return cx.abort(self.origin, cut::refusal(problem));
         }

@@ -12,7 +12,7 @@
 //! throughout. The keys that the script uses appear as its transaction sees them
 //! (`redis/eval/keys/listing.rs`).
 //!
-//! At `strict`, the scans follow a cut (`replication/cut/`), and new writes to the bucket pause.
+//! At `strict`, the scans follow a cut (`replication/cut/`), and new writes to the bucket wait.
 //! The script takes effect only if the bucket is then still as at the cut, so the listing is exact.
 
 use std::collections::BTreeMap;

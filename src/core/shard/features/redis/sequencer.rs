@@ -94,7 +94,7 @@ struct BatchOp {
 impl Redis {
     /// Starts a broadcast for a client's `request`. The messages in it are put in order, unless the
     /// client has chosen a weaker level.
-    pub(super) fn broadcast(
+    pub(crate) fn broadcast(
         &mut self,
         cx: &mut Context<'_>,
         origin: Origin,

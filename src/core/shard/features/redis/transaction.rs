@@ -1,5 +1,5 @@
 //! Takes a transaction along the path that `view/plan/transactions.rs` has chosen, and publishes
-//! its messages after the commit.
+//! its messages after the commit, unless a leader has (`consensus/leader/publication.rs`).
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::api::{
     BatchKind, Command, Expiry, Fault, InternalReply, Item, Op, Reply, Request, Rerun,
 };
 use crate::hash::{Key, Token};
-use crate::limits::SCAN_TIMEOUT_MS;
+use crate::limits::{SCAN_TIMEOUT_MS, SPANNING_TIMEOUT_MS};
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop};
 use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script, trace};
@@ -28,13 +28,16 @@ use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::batch;
 use crate::shard::replication::convergent::block::Block;
 use crate::shard::replication::cut::{self, CutOp};
+use crate::shard::view::Demand;
 use crate::shard::view::plan::{TransactionPath, may_wait_across_partitions, plan_transaction};
 use crate::time::Mono;
 
 /// How long a part of the work may outlast the deadline, so that its own verdict arrives first.
 const GRACE_MS: u32 = 20;
-/// The cuts after which a script that lists keys is refused. Each makes other writers wait.
+/// The cuts after which a script that lists keys is refused, and the same for one that has taken
+/// long. Each makes other writers wait.
 const CUTS_MAX: u32 = 10;
+const SLOW_CUTS_MAX: u32 = 2;
 /// The request indexes of the parts of the work. Those of a convergent block come last.
 const COMMIT: usize = 0;
 const BROADCAST: usize = 1;
@@ -60,8 +63,8 @@ pub(crate) struct TransactionOp {
     listing_deadline: Option<Deadline>,
     /// At `strict`, the cut of the bucket that a script lists (`listing.rs`).
     cut: Option<Arc<Cut>>,
-    /// The number of cuts that it has looked for.
-    cuts: u32,
+    /// The number of cuts that it has looked for, and since when.
+    cuts: Option<(u32, Mono)>,
     stage: Stage,
 }
 
@@ -182,6 +185,8 @@ impl TransactionOp {
         let path = plan_transaction(&transaction, &request, cx.view, cx.now.unix_ms);
         transaction.is_traced &=
             !matches!(path, TransactionPath::Blocking(_) | TransactionPath::Convergent);
+        transaction.orders_messages =
+            transaction.may_publish() && Demand::of_write(&request).keeps_redis_order();
         if let TransactionPath::Blocking(wait) = path {
             return BlockingOp::begin(cx, origin, request, transaction, wait);
         }
@@ -287,7 +292,7 @@ impl TransactionOp {
             is_traced: false,
             listing_deadline: None,
             cut: None,
-            cuts: 0,
+            cuts: None,
             stage,
         })
     }
@@ -401,18 +406,18 @@ impl TransactionOp {
     }
 
     fn find_cut(mut self: Box<Self>, cx: &mut Context<'_>, script: Transaction) -> Next<Self> {
-        let left_ms = self.listing_deadline().left_ms(cx.now.mono).min(SCAN_TIMEOUT_MS);
-        self.cuts += 1;
-        if left_ms == 0 || self.cuts > CUTS_MAX {
+        let now = cx.now.mono;
+        let left_ms = self.listing_deadline().left_ms(now).min(SCAN_TIMEOUT_MS);
+        let (count, since) = self.cuts.get_or_insert((0, now));
+        *count += 1;
+        let is_slow = now.ms_since(*since) >= SPANNING_TIMEOUT_MS;
+        if left_ms == 0 || *count > if is_slow { SLOW_CUTS_MAX } else { CUTS_MAX } {
             let problem = String::from("other clients kept writing while the script listed keys");
             return cx.abort(self.origin, cut::refusal(problem));
         }
-        CutOp::begin_for_transaction(
-            cx,
-            cx.origin_of(self.id, LISTING),
-            &[script.bucket.id()],
-            left_ms,
-        );
+        let (origin, wanted) =
+            (cx.origin_of(self.id, LISTING), (&[script.bucket.id()][..], *since));
+        CutOp::begin_for_transaction(cx, origin, wanted, (left_ms, false));
         (self.cut, self.stage) = (None, Stage::Cutting(script));
         Some(self)
     }
@@ -440,6 +445,9 @@ impl TransactionOp {
     }
 
     fn scan(mut self: Box<Self>, cx: &mut Context<'_>, scanner: Box<Scanner>) -> Next<Self> {
+        if let Some(cut) = &self.cut {
+            cut::extend_pause(cx, cut);
+        }
         if let Err(fault) = scanner.ask(cx, cx.origin_of(self.id, LISTING), &self.request) {
             return cx.abort(self.origin, fault);
         }
@@ -552,7 +560,7 @@ impl TransactionOp {
                 }
                 Effect::StoreInPages { .. } => unreachable!("only a leader has pages"),
                 // The key's expiry has passed since the plan. An expired value deletes the key.
-                Effect::Delete => {
+                Effect::Delete { .. } => {
                     items.push(Item { expiry: Expiry::At(1), ..Item::new(key, "") });
                 }
             }

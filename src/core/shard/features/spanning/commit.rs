@@ -39,6 +39,8 @@ pub(super) struct Commit {
     /// The reply; `None` once the client has it.
     reply: Option<Reply>,
     published: Vec<(Bytes, Bytes)>,
+    /// What the home publishes.
+    messages: Vec<(Bytes, Bytes)>,
     events: Vec<(PartitionId, Dot)>,
     /// The keys in each partition.
     keys: BTreeMap<PartitionId, Vec<Key>>,
@@ -78,7 +80,8 @@ impl Commit {
         home: Home,
     ) -> Self {
         let cut = subject.cut.clone().filter(|_| !matches!(plan.reply, Reply::Fault(_)));
-        let must_commit = subject.stores_results() && !matches!(plan.reply, Reply::Fault(_));
+        let must_commit = (subject.stores_results() || !plan.messages.is_empty())
+            && !matches!(plan.reply, Reply::Fault(_));
         if !must_commit && !plan.writes() {
             // A session must never see less than it has read here.
             if let Reply::Evaluated { result, .. } = &mut plan.reply
@@ -116,13 +119,14 @@ impl Commit {
     fn new(
         cx: &mut Context<'_>,
         rounds: &mut Rounds,
-        Plan { reply, published, shares, .. }: Plan,
+        Plan { reply, published, messages, shares, .. }: Plan,
         home: Home,
         phase: CommitPhase,
     ) -> (Self, BTreeMap<PartitionId, Share>) {
         rounds.release(cx, |partition| !shares.contains_key(&partition));
         let (reply, events, keys) = (Some(reply), Vec::new(), BTreeMap::new());
-        (Self { phase, home, reply, published, events, keys, home_part: None, cut: None }, shares)
+        let (home_part, cut) = (None, None);
+        (Self { phase, home, reply, published, messages, events, keys, home_part, cut }, shares)
     }
 
     fn validate(
@@ -192,10 +196,23 @@ impl Commit {
         }
     }
 
+    /// The home has committed, and has published the messages.
+    pub(super) fn on_published(&mut self, rounds: &mut Rounds, published: Evaluated) {
+        if let Some(Reply::Evaluated { result, .. }) = &mut self.reply {
+            result.count_receivers(&published.receivers());
+        }
+        self.on_done(rounds, self.home.partition, published.events);
+    }
+
+    /// Whether writers must stay paused for its cut.
+    pub(super) fn has_unconfirmed_cut(&self) -> bool {
+        self.cut.is_some()
+    }
+
     pub(super) fn advance(&mut self, cx: &mut Context<'_>, shared: Shared<'_>) -> CommitProgress {
         if let Some(cut) = self.cut.take().filter(|_| !planted(Bug::ListingNotConfirmed)) {
             let origin = shared.1.await_other(cx, self.home.partition);
-            CutOp::confirm(cx, origin, &cut, shared.1.attempt.age);
+            CutOp::confirm(cx, origin, &cut, shared.1.attempt.age, shared.1.work_ms());
             return CommitProgress::Waiting;
         }
         match self.phase {
@@ -224,7 +241,8 @@ impl Commit {
             others: self.keys.keys().copied().collect(),
             result: self.reply.as_ref().map(Reply::to_stored).unwrap_or_default(),
         };
-        rounds.ask(cx, home, subject.step(rounds.attempt, keys, action));
+        let messages = std::mem::take(&mut self.messages);
+        rounds.ask(cx, home, Step { messages, ..subject.step(rounds.attempt, keys, action) });
         self.phase = CommitPhase::Deciding;
         CommitProgress::Waiting
     }

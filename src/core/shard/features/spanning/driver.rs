@@ -15,7 +15,7 @@ use super::evaluation::{Plan, evaluate};
 use super::fetches::Fetches;
 use super::rounds::Rounds;
 use super::subject::{Subject, take_command};
-use crate::api::{Command, Fault, Outcome, Reply, Request, Rerun};
+use crate::api::{Command, Fault, InternalReply, Outcome, Reply, Request, Rerun};
 use crate::causality::Actor;
 use crate::hash::{Key, PartitionId};
 use crate::redis::{Evaluated, Value, watch_forgotten};
@@ -24,6 +24,7 @@ use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::steps::{Action, Home, Permit, StepReply, Wanted};
 use crate::shard::protocol::{Message, Origin, Seq};
+use crate::shard::replication::cut::extend_pause;
 use crate::time::{Mono, Now};
 
 /// The conflicts after which a transaction locks its keys before it reads them. One is enough if
@@ -138,6 +139,7 @@ impl Operation for SpanningOp {
                 let Some(partition) = self.rounds.on_answer(by.request_index, cx.now.mono) else {
                     return Some(self);
                 };
+                self.extend_pause(cx, &reply);
                 let setback = self.on_reply(partition, *reply, cx.now.mono).err();
                 let both = setback.into_iter().chain(self.setback.take());
                 self.setback = both.max_by_key(Setback::weight);
@@ -211,9 +213,25 @@ impl SpanningOp {
         self.subject.command.keys().any(|own| own == key)
     }
 
+    /// Keeps writers away from the cut of a script, while its leaders make progress.
+    fn extend_pause(&self, cx: &mut Context<'_>, reply: &Reply) {
+        if let (Some(cut), Reply::Internal(InternalReply::Step(reply))) = (&self.subject.cut, reply)
+            && !matches!(**reply, StepReply::Queued(_))
+            && !matches!(&self.stage, Stage::Committing(commit) if !commit.has_unconfirmed_cut())
+        {
+            extend_pause(cx, cut);
+        }
+    }
+
     fn on_reply(&mut self, partition: PartitionId, reply: Reply, now: Mono) -> Result<(), Setback> {
         // That is how a cut is confirmed.
         if matches!(reply, Reply::Count(_)) {
+            return Ok(());
+        }
+        if let (Reply::Evaluated { result, .. }, Stage::Committing(commit)) =
+            (&reply, &mut self.stage)
+        {
+            commit.on_published(&mut self.rounds, (**result).clone());
             return Ok(());
         }
         match (StepReply::from_reply(reply).map_err(Setback::Failed)?, &mut self.stage) {

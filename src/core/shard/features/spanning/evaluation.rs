@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rand::RngExt;
 
 use super::fetches::Fetches;
-use super::group::{self, Group};
+use super::group::Group;
 use super::scouting::{Reach, guess_keys};
 use super::subject::Subject;
 use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
@@ -19,7 +19,7 @@ use crate::limits::{
 use crate::redis::eval::{BulkBudget, Effect, Environment, Keyspace, Stop, typed};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::has_only_scripts;
-use crate::redis::{Evaluated, cannot_list, eval};
+use crate::redis::{Evaluated, cannot_list, eval, trace};
 use crate::shard::calls::Context;
 use crate::shard::consensus::answer_too_long;
 use crate::shard::protocol::steps::{Change, KeyUse, KeyValue, Part};
@@ -33,7 +33,9 @@ pub(super) const SHARED_MISSES_MAX: usize = 8;
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) reply: Reply,
+    /// What the coordinator publishes or traces, and what the home publishes.
     pub(super) published: Vec<(Bytes, Bytes)>,
+    pub(super) messages: Vec<(Bytes, Bytes)>,
     pub(super) shares: BTreeMap<PartitionId, Share>,
     /// Whether a command has looked at a value.
     pub(super) has_read: bool,
@@ -63,7 +65,8 @@ struct Run<'a, 'c> {
 
 impl Plan {
     pub(super) fn new(reply: Reply) -> Self {
-        Self { reply, published: Vec::new(), shares: BTreeMap::new(), has_read: false }
+        let (published, messages) = (Vec::new(), Vec::new());
+        Self { reply, published, messages, shares: BTreeMap::new(), has_read: false }
     }
 
     /// A reply that depends on all fetched keys.
@@ -83,7 +86,7 @@ impl Plan {
         let uses = || self.shares.values().flat_map(|share| share.uses.values());
         let values = uses().map(|used| match &used.change {
             Some(Change::Store { value, .. }) => value.payload.len(),
-            Some(Change::Delete) | None => 0,
+            Some(Change::Delete { .. }) | None => 0,
         });
         let bytes: usize =
             values.chain(self.shares.values().map(|share| share.pages.bytes())).sum();
@@ -233,9 +236,10 @@ impl Run<'_, '_> {
             .with_reruns(may_rerun)
             .with_events(self.cx.partitions.stream.wants_key_events);
         let result = match &mut self.group {
-            Some(members) => {
-                members.run(&mut keyspace, fetches).map(|()| Plan::new(group::committed()))
-            }
+            Some(members) => members.run(&mut keyspace, fetches).map(|messages| {
+                let reply = Evaluated::for_receivers(messages.len()).into_reply();
+                Plan { messages, ..Plan::new(reply) }
+            }),
             None => run_command(&mut keyspace, command, fetches),
         };
         let steps = keyspace.steps() + KEY_STEPS * fetches.keys.len() as u64;
@@ -245,6 +249,12 @@ impl Run<'_, '_> {
         }
         let mut plan = result?;
         plan.published = keyspace.take_published();
+        if let Command::Transaction(own) = command
+            && own.orders_messages
+            && command.is_write()
+        {
+            plan.messages = trace::take_messages(&mut plan.published, own.is_traced);
+        }
         for key in keyspace.read_keys() {
             plan.check(fetches, key);
             plan.has_read = true;
@@ -275,7 +285,7 @@ impl Run<'_, '_> {
         pages: &mut PageWrites,
     ) -> Result<Change, Stop> {
         let (mut collection, expiry_ms, keeps_value) = match effect {
-            Effect::Delete => return Ok(Change::Delete),
+            Effect::Delete { was_set } => return Ok(Change::Delete { was_set }),
             Effect::Store { kind, payload, expiry_ms, keeps_value } => {
                 if Head::decode(kind, &payload).is_none() {
                     let value = KeyValue { kind, payload, expiry_ms };

@@ -58,7 +58,7 @@ enum Phase {
 }
 
 impl FlushTransaction {
-    /// There is at least one intent. The transaction closes the cut.
+    /// There is at least one intent. The transaction ends the pause of the cut.
     pub(crate) fn begin(
         cx: &mut Context<'_>,
         origin: Origin,
@@ -119,11 +119,10 @@ impl FlushTransaction {
             Phase::Opening => self.prepare(cx),
             Phase::Preparing if !planted(Bug::FlushNotConfirmed) => {
                 let origin = self.rounds.await_other(cx, home);
-                CutOp::confirm(cx, origin, &self.cut, self.rounds.attempt.age);
+                CutOp::confirm(cx, origin, &self.cut, self.rounds.attempt.age, 0);
                 Phase::Confirming
             }
             Phase::Preparing | Phase::Confirming => {
-                cut::announce(cx, self.cut.id, &CutNotice::Close);
                 let (permit, result) = (self.rounds.permit(home), Bytes::new());
                 self.ask(cx, home, Action::Commit { permit, part: None, others, result });
                 Phase::Deciding
@@ -207,6 +206,9 @@ impl Operation for FlushTransaction {
         {
             let fault = self.on_reply(partition, *reply).err();
             self.fault = self.fault.take().or(fault);
+            if self.fault.is_none() && matches!(self.phase, Phase::Opening | Phase::Preparing) {
+                cut::extend_pause(cx, &self.cut);
+            }
             self.rounds.send_backlog(cx, self.fault.is_some());
             return self.advance(cx);
         }

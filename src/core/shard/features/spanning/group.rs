@@ -14,6 +14,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use super::commit::with_events;
 use super::driver::SpanningOp;
 use super::evaluation::SHARED_MISSES_MAX;
@@ -21,7 +23,7 @@ use super::fetches::Fetches;
 use super::member::Member;
 use super::run;
 use super::subject::{Subject, overwritten_keys};
-use crate::api::transaction::{Impact, absent_at};
+use crate::api::transaction::Impact;
 use crate::api::{Command, Fault, InternalReply, Outcome, Reply, Request, RequestId, Transaction};
 use crate::causality::Entry;
 use crate::hash::{Key, PartitionId};
@@ -29,7 +31,7 @@ use crate::limits::{GROUP_KEYS_MAX, RUN_BYTES_MAX, TURN_STEPS};
 use crate::marks::sometimes;
 use crate::redis::eval::{Access, Keyspace, Stop};
 use crate::redis::transaction::Builder;
-use crate::redis::{Evaluated, Value, receivers};
+use crate::redis::{Evaluated, Value, receivers, trace};
 use crate::shard::calls::Context;
 use crate::shard::protocol::consensus::reads;
 use crate::shard::protocol::steps::{Action, MemberResult, RequestName, Step, Version, Wanted};
@@ -53,6 +55,8 @@ enum Verdict {
     Ran {
         reply: Box<Reply>,
         written: Vec<Key>,
+        /// The index of its first message among those that the home publishes.
+        first_message: usize,
     },
     /// The member's script needs numbers of subscribers, for which this fault asks.
     Uncounted(Fault),
@@ -77,6 +81,7 @@ struct Pass {
     is_spoiled: bool,
     has_sites: bool,
     reply_bytes: usize,
+    messages: Vec<(Bytes, Bytes)>,
 }
 
 impl Group {
@@ -130,11 +135,12 @@ impl Group {
     }
 
     /// Runs the members in order. If one has left, it stops as `Cold`, and must be run again.
+    /// Returns the messages that the home is to publish.
     pub(super) fn run(
         &mut self,
         keyspace: &mut Keyspace<'_>,
         fetches: &Fetches,
-    ) -> Result<(), Stop> {
+    ) -> Result<Vec<(Bytes, Bytes)>, Stop> {
         let mut pass = Pass { has_sites: self.has_sites, ..Pass::default() };
         let mut has_ended = false;
         for (member, verdict) in &mut self.members {
@@ -156,7 +162,7 @@ impl Group {
             return Err(Stop::Cold);
         }
         self.conditions = pass.conditions;
-        Ok(())
+        Ok(pass.messages)
     }
 
     /// Answers the members, or starts them again, after the group's transaction has ended.
@@ -166,6 +172,7 @@ impl Group {
             return cx.answer(done, Seq(0), reply);
         }
         let (mut alone, mut next) = (Vec::new(), Vec::new());
+        let receivers = Evaluated::in_reply(outcome).map(Evaluated::receivers).unwrap_or_default();
         for (member, verdict) in self.members {
             match (verdict, outcome) {
                 (Verdict::Uncounted(fault), _) => cx.fail(member.origin, fault),
@@ -181,7 +188,15 @@ impl Group {
                         next.push(member);
                     }
                 }
-                (Verdict::Ran { reply, written }, Reply::Evaluated { result, .. }) => {
+                (
+                    Verdict::Ran { mut reply, written, first_message },
+                    Reply::Evaluated { result, .. },
+                ) => {
+                    if let Reply::Evaluated { result: own, .. } = &mut *reply
+                        && member.transaction().is_some_and(|it| it.orders_messages)
+                    {
+                        own.count_receivers(receivers.get(first_message..).unwrap_or_default());
+                    }
                     sometimes!("scripts of several clients shared a commit");
                     sometimes!("a transaction with an id shared a commit", member.id().is_some());
                     // Without a session, an event only marks the reply as that of a write.
@@ -214,7 +229,7 @@ impl Group {
         // A leader knows one of the request ids, so nothing was applied.
         let count = if result.value == Value::NullArray { 0 } else { self.members.len() };
         let results = self.members.into_iter().take(count).map_while(|(_, verdict)| {
-            if let Verdict::Ran { reply, written } = verdict {
+            if let Verdict::Ran { reply, written, .. } = verdict {
                 Some((*reply, written))
             } else {
                 None
@@ -260,7 +275,7 @@ impl Pass {
         let used = keyspace.run_one(member.value_bytes_max(), &mut |keyspace| {
             result = member.run(keyspace, has_lost_watch);
         });
-        let published = keyspace.take_published();
+        let mut published = keyspace.take_published();
         let Some(used) = used.filter(|used| used.iter().all(|(key, _)| member.may_use(key))) else {
             return self.leave(Verdict::Alone);
         };
@@ -269,7 +284,8 @@ impl Pass {
             Ok(_) if self.is_guess || self.is_spoiled => return Verdict::Pending,
             Ok(reply) => reply,
         };
-        if used.iter().any(|(key, access)| self.needs_earlier_commit(key, *access, fetches)) {
+        // Only a write that depends on no read outranks earlier writes in other sites.
+        if self.has_sites && used.iter().any(|(_, access)| *access == Access::OverwriteAfterRead) {
             return self.leave(Verdict::NextGroup);
         }
         for watch in member.watched_absences().filter(|_| !has_lost_watch) {
@@ -279,9 +295,13 @@ impl Pass {
         if let Some(name) = member.name() {
             self.add_result(name, &reply, &used, fetches);
         }
+        let first_message = self.messages.len();
         if let Reply::Evaluated { result, .. } = &mut reply {
             let messages = published.iter().map(|(_, message)| message.len());
             self.reply_bytes += result.value.bytes() + messages.sum::<usize>();
+            if let Some(own) = member.transaction().filter(|own| own.orders_messages) {
+                self.messages.append(&mut trace::take_messages(&mut published, own.is_traced));
+            }
             result.published = published;
         }
         self.reply_bytes += reads(&mut reply)
@@ -290,7 +310,8 @@ impl Pass {
             .map(Entry::bytes)
             .sum::<usize>();
         let written = used.into_iter().filter(|(_, access)| *access != Access::Read);
-        Verdict::Ran { reply: Box::new(reply), written: written.map(|(key, _)| key).collect() }
+        let written = written.map(|(key, _)| key).collect();
+        Verdict::Ran { reply: Box::new(reply), written, first_message }
     }
 
     fn on_stop(&mut self, stop: Stop, fetches: &Fetches) -> Verdict {
@@ -319,20 +340,6 @@ impl Pass {
         verdict
     }
 
-    /// Whether a leader must see what the earlier members did to a key, apart from this access.
-    fn needs_earlier_commit(&self, key: &Key, access: Access, fetches: &Fetches) -> bool {
-        match access {
-            Access::Read | Access::Write => false,
-            // Another client's WATCH must notice a key that came and went.
-            Access::DeleteAfterWrite => {
-                let version = &fetches.keys[key].version;
-                version.is_empty() || absent_at(version).is_some()
-            }
-            // Only a write that depends on no read outranks earlier writes in other sites.
-            Access::OverwriteAfterRead => self.has_sites,
-        }
-    }
-
     /// Has the result stored with the first key, and the id with the others, for OUTCOME.
     fn add_result(
         &mut self,
@@ -356,9 +363,4 @@ impl Pass {
     fn conditions_in(&mut self, partition: PartitionId) -> &mut Conditions {
         self.conditions.entry(partition).or_default()
     }
-}
-
-/// The reply of a group's own transaction.
-pub(super) fn committed() -> Reply {
-    Evaluated::of(Value::Null).into_reply()
 }

@@ -101,10 +101,7 @@ impl Member {
             if planted(Bug::GroupHidesWrites) {
                 return !is_same;
             }
-            // Deleting an absent key changes nothing.
-            !is_same
-                || keyspace.is_written(key)
-                    && (absent_at(watched).is_none() || keyspace.has_value(key))
+            !is_same || keyspace.has_changed(key)
         })
     }
 

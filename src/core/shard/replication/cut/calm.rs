@@ -45,6 +45,8 @@ pub(super) struct Judgement {
     pub(super) expiry: ExpiryState,
     pub(super) stuck: Vec<PartitionId>,
     pub(super) in_doubt: Vec<(NodeId, PartitionId)>,
+    /// The partitions and keys that a flush has left; `None` if there is no flush.
+    pub(super) flush_backlog: Option<u64>,
 }
 
 /// One report, compared with the previous collect.
@@ -88,6 +90,7 @@ pub(super) fn judge(
         expiry: ExpiryState::Settled,
         stuck: Vec::new(),
         in_doubt: Vec::new(),
+        flush_backlog: None,
     };
     let mut replicas = Vec::new();
     for (index, number) in partitions.enumerate() {
@@ -168,6 +171,10 @@ impl Judgement {
         {
             self.stuck.push(partition);
         }
+        let flushing = replicas.iter().filter(|it| it.contents.is_flushing);
+        if let Some(keys) = flushing.map(|it| it.contents.keys).min() {
+            *self.flush_backlog.get_or_insert(0) += 1 + keys;
+        }
         let in_doubt = replicas.iter().filter(|replica| replica.is_in_doubt);
         self.in_doubt.extend(in_doubt.map(|replica| (replica.node, partition)));
     }
@@ -187,23 +194,27 @@ impl Replica {
         self.lasting_class().is_some()
     }
 
+    /// Whether both have seen the same writes to the buckets, or store nothing of them.
+    fn has_same_writes(&self, other: &Self) -> bool {
+        self.contents.clock == other.contents.clock
+            || self.is_unchanged() && self.lasting_class() == other.lasting_class()
+    }
+
+    /// This is not transitive: a replica that takes its only key as expired is like one that has
+    /// missed the key, and like one that takes it as alive.
     fn has_same_keys(&self, other: &Self) -> bool {
         let (ours, theirs) = (self.contents, other.contents);
         // A purge changes no clock, and a value that a minority has purged can still be read.
-        if ours.is_exact && theirs.is_exact && ours.keys != theirs.keys {
-            return false;
-        }
-        ours.is_empty() && theirs.is_empty()
-            || ours.clock.is_some() && ours.clock == theirs.clock
-            || self.is_unchanged() && self.lasting_class() == other.lasting_class()
+        let may_be_equal = !ours.is_exact || !theirs.is_exact || ours.keys == theirs.keys;
+        may_be_equal && self.class == other.class || ours.is_empty() && theirs.is_empty()
     }
 }
 
-/// Gives one class to the replicas that have the same keys. Each begins with a class of its own.
+/// Gives one class to the replicas that have the same writes. Each begins with a class of its own.
 fn classify(replicas: &mut [Replica]) {
     for later in 1..replicas.len() {
         for earlier in 0..later {
-            if replicas[earlier].has_same_keys(&replicas[later]) {
+            if replicas[earlier].has_same_writes(&replicas[later]) {
                 let (from, to) = (replicas[later].class, replicas[earlier].class);
                 replicas.iter_mut().filter(|it| it.class == from).for_each(|it| it.class = to);
             }
@@ -211,36 +222,56 @@ fn classify(replicas: &mut [Replica]) {
     }
 }
 
-/// Leaves only the replicas of the calm majority, if there is one.
+/// Leaves only the replicas of a calm majority, or else names the mildest obstacle to one.
 fn keep_calm(replicas: &mut Vec<Replica>, majority: usize, rules: Rules) -> Result<(), Obstacle> {
     if replicas.len() < majority {
         return Err(Obstacle::NoMajority);
     }
-    let is_majority = |has: &dyn Fn(&Replica) -> bool| {
-        replicas.iter().filter(|replica| has(replica)).count() >= majority
-    };
-    let mut classes = replicas.iter().map(|replica| replica.class);
-    let class = classes.find(|&class| is_majority(&|it| it.class == class));
-    let class = class.ok_or(Obstacle::Different)?;
-    let is_certain = |replica: &Replica| replica.class == class && !replica.is_in_doubt;
-    let is_settled = |it: &Replica| is_certain(it) && it.contents.expiry == ExpiryState::Settled;
-    let is_calm = |it: &Replica| is_settled(it) && (rules.is_atomic || it.is_unchanged());
-    if !is_majority(&is_certain) {
-        return Err(Obstacle::InDoubt);
-    } else if !is_majority(&is_settled) {
-        return Err(Obstacle::Expiring);
-    } else if !is_majority(&is_calm) {
-        return Err(Obstacle::Changed);
-    }
-    if rules.hides_expired {
-        let events = replicas.iter().filter(|it| it.class == class).map(|it| it.events).max();
-        // The open vote of a replica that is behind is open at its leader too, or decided.
-        if replicas.iter().any(|it| (Some(it.events), it.is_in_doubt) > (events, false)) {
-            return Err(Obstacle::InDoubt);
+    let mut mildest = Obstacle::Different;
+    for index in 0..replicas.len() {
+        let model = replicas[index];
+        if let Some(obstacle) = model.obstacle_among(replicas, majority, rules) {
+            mildest = mildest.min(obstacle);
+        } else {
+            replicas.retain(|it| it.obstacle(&model, rules).is_none());
+            return Ok(());
         }
     }
-    replicas.retain(is_calm);
-    Ok(())
+    Err(mildest)
+}
+
+impl Replica {
+    /// Why it cannot belong to a calm majority of replicas that are like `model`.
+    fn obstacle(&self, model: &Self, rules: Rules) -> Option<Obstacle> {
+        if !rules.joins_all && !self.has_same_keys(model) {
+            Some(Obstacle::Different)
+        } else if self.is_in_doubt {
+            Some(Obstacle::InDoubt)
+        } else if self.contents.expiry != ExpiryState::Settled {
+            Some(Obstacle::Expiring)
+        } else {
+            (!rules.is_atomic && !self.is_unchanged()).then_some(Obstacle::Changed)
+        }
+    }
+
+    /// Why it and the replicas like it are no calm majority.
+    fn obstacle_among(&self, all: &[Self], majority: usize, rules: Rules) -> Option<Obstacle> {
+        let mut obstacles: SmallVec<[_; 5]> =
+            all.iter().map(|it| it.obstacle(self, rules)).collect();
+        obstacles.order_by_key(|obstacle| *obstacle);
+        let alike = || all.iter().filter(|it| it.has_same_keys(self));
+        let events = alike().map(|it| it.events).max();
+        // The open vote of a replica that is behind is open at its leader too, or decided.
+        let may_be_extended = rules.hides_expired
+            && all.iter().any(|it| (Some(it.events), it.is_in_doubt) > (events, false));
+        let is_exact = |it: &&Self| it.contents.is_exact;
+        let counts = || alike().filter(is_exact).map(|it| it.contents.keys);
+        let differs = !rules.joins_all && counts().min() != counts().max();
+        let obstacle = obstacles[majority - 1].max(self.obstacle(self, rules));
+        obstacle
+            .or(differs.then_some(Obstacle::Different))
+            .or(may_be_extended.then_some(Obstacle::InDoubt))
+    }
 }
 
 #[cfg(test)]
@@ -258,6 +289,7 @@ mod tests {
             is_exact,
             stored: 1,
             is_damaged,
+            is_flushing: false,
             expiry: ExpiryState::Settled,
         };
         let before = Some(ReplicaState { node, version, class });
@@ -302,6 +334,20 @@ mod tests {
         let purged = Replica { contents: Contents { keys: 0, ..third.contents }, ..third };
         assert_eq!(calm(vec![first, purged]), Err(Obstacle::Different));
         assert_eq!(calm(vec![first, second, purged]), Ok(vec![0, 1]));
+    }
+
+    #[test]
+    fn a_replica_with_a_fast_clock_does_not_make_a_stale_one_equal_to_the_majority() {
+        let current = |index| replica(index, 7, (1, index.into()));
+        let [fast, stale] = [0, 1].map(current);
+        let expiry = ExpiryState::Pending;
+        let expired = Contents { keys: 0, is_exact: false, expiry, ..fast.contents };
+        let empty = Contents { keys: 0, clock: None, stored: 0, ..stale.contents };
+        let odd = [Replica { contents: expired, ..fast }, Replica { contents: empty, ..stale }];
+        let mut replicas = [&odd[..], &[2, 3, 4].map(current)].concat();
+        classify(&mut replicas);
+        assert_eq!(keep_calm(&mut replicas, 3, Rules::default()), Ok(()));
+        assert!(replicas.iter().all(|replica| replica.contents.keys == 1), "{replicas:?}");
     }
 
     #[test]

@@ -24,6 +24,7 @@
 //!   counts the writes of all. It ends with the search, or by itself (`calls/cuts.rs`).
 //! * A replica with an open vote is sent a count, which makes it find out the vote's fate.
 //! * Replicas that differ although nothing changes send each other what they lack.
+//! * While a flush is under way, nothing pauses, and the search waits as long as that progresses.
 //!
 //! So a cut fails, with a refusal, while some partition has no majority that has caught up.
 //!
@@ -34,8 +35,8 @@
 //!   on while a scan reads each partition from one replica of its calm majority.
 //! * A flush stores the replicas' clocks as the intents of a transaction, which commits only if a
 //!   further collect *confirms* that nothing has changed (`features/flush/atomic.rs`). A script
-//!   that lists keys confirms its cut too. Full replicas cannot catch up, so while there are any,
-//!   these two do without the first rule.
+//!   that lists keys confirms its cut too. These two extend the pause until then (`notices.rs`).
+//!   Full replicas cannot catch up, so while there are any, they do without the first rule.
 //! * A backup has copied nearly everything before. It *holds* the pause while it reads the last
 //!   changes, and confirms the cut as it *releases* the writers (`tools/backup/cut.rs`).
 //!
@@ -45,6 +46,7 @@
 mod calm;
 pub(crate) mod expired;
 mod instant;
+mod notices;
 pub(crate) mod replica;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,27 +67,28 @@ use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::limits::SCAN_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
-use crate::shard::calls::cuts::{Collected, Cut, HeldCut};
+use crate::shard::calls::cuts::{Collected, Cut, HeldCut, PAUSE_MS_MAX};
 use crate::shard::calls::log_requests::{Continuation, submit};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Stragglers};
 use crate::shard::protocol::consensus::{Job, Task};
 use crate::shard::protocol::cut::{Collect, CutNotice, bucket_bit};
-use crate::shard::protocol::survey::{Body, Subject};
+use crate::shard::protocol::survey::Subject;
 use crate::shard::protocol::{CallId, Message, Origin, Seq};
 use crate::shard::view::{Demand, Quorum};
 use crate::time::Mono;
 use calm::{Obstacle, Rules, Sources};
 use instant::ExpiryTime;
+pub(crate) use notices::{announce, extend_pause};
 
 /// The collects after which writes to the buckets pause, and after which all writes do.
 const COLLECTS_BEFORE_PAUSE: u32 = 2;
 const COLLECTS_BEFORE_FULL_PAUSE: u32 = 6;
-/// The bounds of a pause within one site, in milliseconds. It grows while a search fails.
+/// The shortest pause within one site, in milliseconds. It grows while a search fails.
 const PAUSE_MS_MIN: u64 = 200;
-const PAUSE_MS_MAX: u64 = 750;
-const PAUSE_ROUND_TRIPS: u64 = 4;
 /// The longest time between two collects, in milliseconds.
 const INTERVAL_MS_MAX: u64 = 50;
+/// The same while a flush deletes its keys.
+const FLUSH_INTERVAL_MS_MAX: u64 = 500;
 /// When stuck replicas are first asked to catch up, and how often then, in milliseconds.
 const FIRST_REPAIR_MS: u64 = 10;
 const REPAIR_INTERVAL_MS: u64 = 100;
@@ -94,6 +97,9 @@ const CONFIRMATION_MS: u32 = 500;
 /// The request index of the barrier and of the counts that settle votes. Surveys use the others.
 const AUXILIARY_CALL: usize = 0;
 const CALLS_MAX: usize = 60_000;
+
+/// The milliseconds that a search has, and whether those are a default.
+pub(crate) type Timeout = (u32, bool);
 
 /// The search for a cut.
 #[derive(Debug)]
@@ -120,6 +126,10 @@ pub(crate) struct CutOp {
     /// The replicas that were sent a count and have not answered, with the number of those counts.
     settling: BTreeMap<NodeId, (usize, BTreeSet<PartitionId>)>,
     has_paused: bool,
+    /// The timeout that begins again when a flush progresses; 0 if the client has chosen one.
+    renewal_ms: u32,
+    /// While it waits for a flush: the least work that the flush has had left.
+    flush_backlog: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -130,9 +140,12 @@ enum Purpose {
     /// With the request for the first page.
     List(Box<Request>),
     /// Answered with a count that is the cursor for `Cuts::take`. Writes stay paused.
-    Transaction,
-    /// Answered with any count, or with `KeyInUse` if the cut does not hold any more.
-    Confirm(Arrival),
+    Transaction {
+        since: Mono,
+    },
+    /// Answered with any count, or with `KeyInUse` if the cut does not hold any more. Ends the
+    /// pause of the cut, which has this id.
+    Confirm(Arrival, CallId),
     /// Answered with the number of a [`HeldCut`]. Writes stay paused.
     Hold,
     /// Confirms a held cut, which has this id, and ends its pause.
@@ -141,7 +154,7 @@ enum Purpose {
 
 impl Purpose {
     fn confirms(&self) -> bool {
-        matches!(self, Self::Confirm(_) | Self::Release(_))
+        matches!(self, Self::Confirm(..) | Self::Release(_))
     }
 }
 
@@ -172,19 +185,6 @@ pub(crate) fn bucket_of(request: &Request) -> Option<BucketId> {
     (!bucket.is_internal() && Demand::of_read(request).is_simple_majority())
         .then_some(bucket)
         .filter(|_| request.level == Consistency::Strict)
-}
-
-/// Tells every shard of every node that can be reached.
-pub(crate) fn announce(cx: &mut Context<'_>, cut: CallId, notice: &CutNotice) {
-    let view = cx.view;
-    let members = view.layout().into_iter().flat_map(|layout| layout.roles.keys());
-    for &node in members.filter(|&&node| view.reaches(node)) {
-        cx.send(
-            Seq(0),
-            node,
-            Body::Notice { shard: None, notice: notice.clone() }.into_message(cut),
-        );
-    }
 }
 
 impl Operation for CutOp {
@@ -237,7 +237,7 @@ impl CutOp {
         request: Box<Request>,
     ) -> Result<(), Fault> {
         cx.view.require_layout()?;
-        let left_ms = request.left_ms;
+        let timeout = (request.left_ms, !request.is_timeout_chosen);
         let purpose = if let Op::Scan(scan) = &request.op {
             if scan.cursor != Token(0) {
                 let cut = cx.cuts.take(bucket, scan.cursor).ok_or_else(|| {
@@ -251,26 +251,34 @@ impl CutOp {
             Purpose::Count { has_own_slots: is_narrowed && !cx.view.has_primary() }
         };
         let previous = cx.cuts.last_collect(&[bucket]);
-        Self::start(cx, origin, purpose, vec![bucket], previous, left_ms);
+        Self::start(cx, origin, purpose, vec![bucket], previous, timeout);
         Ok(())
     }
 
+    /// Finds a cut for a command that has been trying `since` then.
     pub(crate) fn begin_for_transaction(
         cx: &mut Context<'_>,
         origin: Origin,
-        buckets: &[BucketId],
-        left_ms: u32,
+        (buckets, since): (&[BucketId], Mono),
+        timeout: Timeout,
     ) {
-        let previous = cx.cuts.last_collect(buckets);
-        Self::start(cx, origin, Purpose::Transaction, buckets.to_vec(), previous, left_ms);
+        let (purpose, previous) = (Purpose::Transaction { since }, cx.cuts.last_collect(buckets));
+        Self::start(cx, origin, purpose, buckets.to_vec(), previous, timeout);
     }
 
     /// Checks that the buckets are still as at a cut, and that only the transaction `own` has
-    /// locks.
-    pub(crate) fn confirm(cx: &mut Context<'_>, origin: Origin, cut: &Cut, own: Arrival) {
+    /// locks. Replicas may be busy with it for `work_ms`.
+    pub(crate) fn confirm(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        cut: &Cut,
+        own: Arrival,
+        work_ms: u64,
+    ) {
         let (buckets, previous) = (cut.buckets.clone(), cut.collected.clone());
-        let left_ms = cx.latency.request_timeout_ms(CONFIRMATION_MS);
-        Self::start(cx, origin, Purpose::Confirm(own), buckets, previous, left_ms);
+        let left_ms = u32::try_from(work_ms).unwrap_or(u32::MAX);
+        let timeout = (left_ms.clamp(CONFIRMATION_MS, SCAN_TIMEOUT_MS), false);
+        Self::start(cx, origin, Purpose::Confirm(own, cut.id), buckets, previous, timeout);
     }
 
     /// Finds a cut for a backup. It covers all buckets but the convergent ones.
@@ -282,7 +290,7 @@ impl CutOp {
         let buckets: Vec<_> = all.into_iter().filter(|&it| !layout.is_convergent(it)).collect();
         let previous = cx.cuts.last_collect(&buckets);
         let left_ms = left_ms.min(cx.latency.request_timeout_ms(SCAN_TIMEOUT_MS));
-        Self::start(cx, origin, Purpose::Hold, buckets, previous, left_ms);
+        Self::start(cx, origin, Purpose::Hold, buckets, previous, (left_ms, false));
         Ok(())
     }
 
@@ -302,7 +310,7 @@ impl CutOp {
             return Ok(());
         }
         let left_ms = left_ms.min(cx.latency.request_timeout_ms(SCAN_TIMEOUT_MS));
-        Self::start(cx, origin, Purpose::Release(id), buckets, Some(collected), left_ms);
+        Self::start(cx, origin, Purpose::Release(id), buckets, Some(collected), (left_ms, false));
         Ok(())
     }
 
@@ -316,7 +324,7 @@ impl CutOp {
         purpose: Purpose,
         buckets: Vec<BucketId>,
         previous: Option<Arc<Collected>>,
-        left_ms: u32,
+        (left_ms, is_default): Timeout,
     ) {
         let (id, now) = (cx.operations.open(), cx.now.mono);
         let judges_expiry = matches!(purpose, Purpose::Count { .. } | Purpose::List(_));
@@ -338,6 +346,8 @@ impl CutOp {
             next_repair: now.plus_ms(FIRST_REPAIR_MS),
             settling: BTreeMap::new(),
             has_paused: false,
+            renewal_ms: if is_default { left_ms } else { 0 },
+            flush_backlog: None,
         });
         if cx.view.has_primary() {
             let then =
@@ -377,7 +387,7 @@ impl CutOp {
         } else {
             self.collects >= COLLECTS_BEFORE_PAUSE
         };
-        if wants_pause && obstacle != Some(Obstacle::NoMajority) {
+        if wants_pause && obstacle != Some(Obstacle::NoMajority) && self.flush_backlog.is_none() {
             self.pause(cx);
         }
         if matches!(obstacle, Some(Obstacle::Changed | Obstacle::InDoubt)) {
@@ -397,8 +407,8 @@ impl CutOp {
             snapshot: self.has_snapshots().then(|| cx.operations.call(self.id, self.first_call)),
             unix_ms: self.expiry.as_ref().map_or(0, |expiry| expiry.unix_ms),
             hides_expired: self.hides_expired(),
-            wants_clocks: matches!(self.purpose, Purpose::Transaction),
-            own: if let Purpose::Confirm(own) = self.purpose { Some(own) } else { None },
+            wants_clocks: matches!(self.purpose, Purpose::Transaction { .. }),
+            own: if let Purpose::Confirm(own, _) = self.purpose { Some(own) } else { None },
             stuck: mem::take(&mut self.stuck),
         };
         let question = Question {
@@ -422,10 +432,10 @@ impl CutOp {
                 cx.now.mono.ms_since(self.began).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX)
             }
             Purpose::Hold if planted(Bug::BackupIgnoresWriters) => return,
-            Purpose::Transaction | Purpose::Hold => PAUSE_MS_MAX,
-            Purpose::Confirm(_) | Purpose::Release(_) => return,
+            Purpose::Transaction { .. } | Purpose::Hold => PAUSE_MS_MAX,
+            Purpose::Confirm(..) | Purpose::Release(_) => return,
         };
-        let ms = local_ms + PAUSE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
+        let ms = notices::pause_ms(cx, local_ms);
         let buckets = (self.collects < COLLECTS_BEFORE_FULL_PAUSE).then(|| self.buckets.clone());
         announce(cx, self.cut_id(cx), &CutNotice::Pause { buckets, ms });
         self.has_paused = true;
@@ -449,7 +459,7 @@ impl CutOp {
         let is_atomic = !is_confirming
             && cx.partitions.shards() == 1
             && cx.view.layout().is_some_and(|layout| layout.roles.len() == 1);
-        let joins_all = matches!(self.purpose, Purpose::Transaction | Purpose::Confirm(_))
+        let joins_all = matches!(self.purpose, Purpose::Transaction { .. } | Purpose::Confirm(..))
             && !cx.view.full.is_empty();
         let previous = self.previous.as_deref();
         let rules = Rules { is_atomic, joins_all, hides_expired: self.hides_expired() };
@@ -487,12 +497,32 @@ impl CutOp {
             self.next_repair = now.plus_ms(REPAIR_INTERVAL_MS);
             self.stuck = found.stuck;
         }
+        if let Some(backlog) = found.flush_backlog.filter(|_| !is_confirming) {
+            self.await_flush(cx, backlog);
+            return Some(self);
+        } else if self.flush_backlog.take().is_some() {
+            (self.began, self.collects) = (now, 1);
+        }
         if self.collects <= COLLECTS_BEFORE_PAUSE && self.settling.is_empty() {
             return self.collect(cx);
         }
         let interval_ms = (now.ms_since(self.began) / 4).clamp(1, INTERVAL_MS_MAX);
         self.stage = Stage::WaitingUntil(now.plus_ms(interval_ms));
         Some(self)
+    }
+
+    /// Lets writers go on until a flush has ended, because no cut can be found before.
+    fn await_flush(&mut self, cx: &mut Context<'_>, backlog: u64) {
+        let now = cx.now.mono;
+        if self.flush_backlog.is_none_or(|least| backlog < least) {
+            self.flush_backlog = Some(backlog);
+            self.deadline = self.deadline.max(Deadline::after(now, self.renewal_ms));
+        }
+        if mem::take(&mut self.has_paused) {
+            announce(cx, self.cut_id(cx), &CutNotice::Resume);
+        }
+        let interval_ms = (now.ms_since(self.began) / 8).clamp(1, FLUSH_INTERVAL_MS_MAX);
+        self.stage = Stage::WaitingUntil(now.plus_ms(interval_ms));
     }
 
     /// Sends each replica a count, which it answers when it knows the fate of its vote or lock.
@@ -514,11 +544,17 @@ impl CutOp {
         mut sources: Vec<Sources>,
         collected: Arc<Collected>,
     ) -> Next<Self> {
-        let (id, is_for_transaction) =
-            (self.cut_id(cx), matches!(self.purpose, Purpose::Transaction));
+        let id = self.cut_id(cx);
+        let (is_for_transaction, since) = if let Purpose::Transaction { since } = self.purpose {
+            (true, since)
+        } else {
+            (false, self.began)
+        };
         if let Purpose::Release(held) = self.purpose {
             announce(cx, held, &CutNotice::Resume);
             return cx.finish(self.origin, Reply::Snapshot(0));
+        } else if let Purpose::Confirm(_, confirmed) = self.purpose {
+            announce(cx, confirmed, &CutNotice::Resume);
         } else if matches!(self.purpose, Purpose::Hold) {
             self.pause(cx);
             self.drain(cx);
@@ -531,6 +567,8 @@ impl CutOp {
         }
         let keys = sources.iter().map(|source| source.keys).sum();
         if is_for_transaction && !sources.is_empty() {
+            // From now on, writes to other buckets do no harm.
+            self.collects = 0;
             self.pause(cx);
         } else if self.has_paused {
             announce(cx, id, &CutNotice::Resume);
@@ -547,7 +585,7 @@ impl CutOp {
         let written = written.collect();
         let sources = sources.into_iter().map(|it| (it.partition.0.into(), it.nodes)).collect();
         let (buckets, collected) = (self.buckets, is_for_transaction.then_some(collected));
-        let cut = Arc::new(Cut { id, snapshot, buckets, keys, written, sources, collected });
+        let cut = Arc::new(Cut { id, since, snapshot, buckets, keys, written, sources, collected });
         let Purpose::List(mut request) = self.purpose else {
             let cursor = cx.cuts.keep(cut, Token(0), cx.now.mono);
             return cx.finish(self.origin, Reply::Count(cursor.0));
@@ -564,15 +602,16 @@ impl CutOp {
             announce(cx, self.cut_id(cx), &CutNotice::Close);
         }
         let fault = match self.purpose {
-            Purpose::Confirm(_) => Fault::KeyInUse,
+            Purpose::Confirm(..) => Fault::KeyInUse,
             Purpose::Release(held) => {
                 announce(cx, held, &CutNotice::Resume);
                 let overtaken = || unavailable(String::from("a write has overtaken the backup"));
                 if fault == Fault::KeyInUse { overtaken() } else { fault }
             }
-            Purpose::Count { .. } | Purpose::List(_) | Purpose::Transaction | Purpose::Hold => {
-                fault
-            }
+            Purpose::Count { .. }
+            | Purpose::List(_)
+            | Purpose::Transaction { .. }
+            | Purpose::Hold => fault,
         };
         cx.abort(self.origin, fault)
     }
@@ -582,6 +621,7 @@ impl CutOp {
         let names = cx.view.replicas(partition).iter().map(|&node| cx.view.name(node));
         let replicas = names.collect::<Vec<_>>().join(", ");
         let problem = match obstacle {
+            _ if self.flush_backlog.is_some() => "have yet to finish a flush",
             Obstacle::Changed => "kept changing",
             Obstacle::Expiring => "have yet to examine or delete their expired keys",
             Obstacle::InDoubt => "wait for an unfinished transaction",

@@ -59,7 +59,8 @@ pub(crate) fn contents(
     let expiry = if stored == 0 { ExpiryState::Settled } else { expired.state(owned.id()) };
     let is_exact =
         expired.hidden_upto_ms.is_none() && expiry == ExpiryState::Settled && !is_damaged;
-    Contents { version, clock, keys, is_exact, stored, is_damaged, expiry }
+    let is_flushing = asked.buckets.iter().any(|&bucket| owned.locks.has_flush(bucket));
+    Contents { version, clock, keys, is_exact, stored, is_damaged, is_flushing, expiry }
 }
 
 /// Whether a client may have seen a write to the buckets that this replica has yet to apply.
@@ -84,6 +85,7 @@ pub(crate) fn on_notice(cx: &mut Context<'_>, cut: CallId, shard: Option<u16>, n
     match notice {
         CutNotice::Drain => cx.cuts.drain.begin(cut, cx.now.mono),
         CutNotice::Pause { buckets, ms } => cx.cuts.pause.begin(cut, buckets, ms, cx.now.mono),
+        CutNotice::Extend { ms } => cx.cuts.pause.extend(cut, ms, cx.now.mono),
         CutNotice::Resume => resume(cx, Some(cut)),
         CutNotice::Close => {
             resume(cx, Some(cut));
@@ -98,6 +100,7 @@ pub(crate) fn on_timer(cx: &mut Context<'_>) {
     if cx.cuts.pause.end().is_some_and(|end| end <= now) {
         resume(cx, None);
     }
+    cx.available.retries.extend(cx.cuts.pause.take_urgent(now));
     if cx.cuts.next_cleanup.take_if(|due| *due <= now).is_some() {
         cx.partitions.key_snapshots.close_idle(now);
         if cx.cuts.drop_idle_listings(now) || !cx.partitions.key_snapshots.is_empty() {

@@ -66,6 +66,7 @@ struct PausedRead {
     origin: Origin,
     key: Key,
     deadline: Deadline,
+    is_timeout_chosen: bool,
     seen: PartitionClock,
     next_poll: Mono,
 }
@@ -107,8 +108,9 @@ impl LogRead {
         seen: PartitionClock,
     ) {
         let (key, deadline) = (key.clone(), self.extend(cx, deadline));
-        let read = Box::new(PausedRead { origin, key, deadline, seen, next_poll: cx.now.mono });
-        if let Some(read) = read.advance(cx) {
+        let (is_timeout_chosen, next_poll) = (self.is_timeout_chosen, cx.now.mono);
+        let read = PausedRead { origin, key, deadline, is_timeout_chosen, seen, next_poll };
+        if let Some(read) = Box::new(read).advance(cx) {
             let id = cx.operations.open();
             cx.wait(id, Some(read));
         }
@@ -140,9 +142,11 @@ impl PausedRead {
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let (origin, now) = (self.origin, cx.now.mono);
         let left_ms = self.deadline.left_ms(now);
+        let patience_ms = if self.is_timeout_chosen { left_ms } else { WRITE_TIMEOUT_MS };
         if matches!(origin, Origin::Client(_))
-            && cx.cuts.pause.delays_write(Some(self.key.bucket), left_ms, now)
+            && cx.cuts.pause.delays_write(Some(self.key.bucket), patience_ms, now)
         {
+            self.deadline = self.deadline.max(Deadline::after(now, patience_ms / 2));
             self.next_poll = now.plus_ms(PAUSE_POLL_MS);
             return Some(self);
         }

@@ -160,7 +160,7 @@ fn put_task(task: &Task, out: &mut Encoder) {
     };
     out.put(&true).postcard(&(it.bucket, it.impact));
     out.put(&it.statements).put(&it.keys).put(&it.watched).put(&it.is_block);
-    out.put(&it.has_publish).put(&it.has_script).put(&it.value_bytes_max);
+    out.put(&it.has_publish).put(&it.orders_messages).put(&it.has_script).put(&it.value_bytes_max);
 }
 
 fn take_task(input: &mut Decoder<'_>) -> Option<Task> {
@@ -176,6 +176,7 @@ fn take_task(input: &mut Decoder<'_>) -> Option<Task> {
         watched: input.take(),
         is_block: input.take(),
         has_publish: input.take(),
+        orders_messages: input.take(),
         has_script: input.take(),
         value_bytes_max: input.take(),
         scope: None,

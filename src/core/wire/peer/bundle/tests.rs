@@ -28,6 +28,7 @@ fn transaction(watched: Dot) -> Box<Job> {
         is_block: true,
         impact: Impact::Adds,
         has_publish: false,
+        orders_messages: true,
         has_script: watched.seq > 1,
         value_bytes_max: 16,
         scope: None,

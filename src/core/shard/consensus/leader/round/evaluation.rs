@@ -58,6 +58,8 @@ pub(crate) struct Evaluation<'a> {
     late_bytes: Option<usize>,
     /// What was read, if the round is an offer.
     basis: Option<Vec<KeyBasis>>,
+    /// Whether the last request was answered without being run.
+    pub(super) has_replayed: bool,
 }
 
 impl<'a> Evaluation<'a> {
@@ -87,6 +89,7 @@ impl<'a> Evaluation<'a> {
             page_records,
             seen,
             late_bytes: None,
+            has_replayed: false,
             basis,
             unsettled: std::mem::take(&mut snapshot.unsettled),
             later: std::mem::take(&mut snapshot.later),
@@ -170,8 +173,10 @@ impl<'a> Evaluation<'a> {
     ) -> Result<Option<Reply>, Fault> {
         self.begin_request(env, job, intents, blocked);
         let listing = self.listing.take();
-        if let Some(reply) = self.known_reply(env, caller.node, job, corrupt, blocked)? {
-            return Ok(Some(reply));
+        let known = self.known_reply(env, caller.node, job, corrupt, blocked)?;
+        self.has_replayed = known.is_some();
+        if self.has_replayed {
+            return Ok(known);
         }
         let (command, registration) = match &mut job.task {
             Task::RunBefore(_, at_ms) if env.cx.timestamp().unix_ms() >= *at_ms => {
@@ -274,6 +279,7 @@ impl<'a> Evaluation<'a> {
     ) -> Result<Option<Reply>, Fault> {
         let Self { workspace, results, seen, unsettled, .. } = self;
         let before = workspace.last();
+        let has_news = !step.messages.is_empty() && !intents.has_decision(step.id);
         let run = StepRun {
             env,
             intents,
@@ -294,7 +300,13 @@ impl<'a> Evaluation<'a> {
         {
             blocked.register(coordinator, registration, env.now());
         }
-        Ok(reply.map(StepReply::into_reply))
+        Ok(match reply {
+            Some(StepReply::Done(events)) if has_news => {
+                let result = Evaluated::for_receivers(step.messages.len());
+                Some(Evaluated { published: step.messages.clone(), events, ..result }.into_reply())
+            }
+            reply => reply.map(StepReply::into_reply),
+        })
     }
 
     fn wake_for_writes<'k>(

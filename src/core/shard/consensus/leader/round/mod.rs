@@ -248,7 +248,8 @@ impl Round {
                 Ok(Some(reply)) => {
                     self.needs_guard |= guard::is_needed(env, &waiter.job.task);
                     let key_events = evaluation.take_key_events(&waiter.job.task);
-                    let reply = PendingReply::new(&waiter, reply, key_events);
+                    let reply =
+                        PendingReply::new(&waiter, reply, key_events, evaluation.has_replayed);
                     let step = waiter.job.task.step();
                     let needs_recheck =
                         step.is_some_and(|step| requests.intents.needs_recheck(env, step));
