@@ -347,6 +347,8 @@ pub enum Message {
     ClockQuestion {
         /// The sender's monotonic time, which identifies the question.
         asked: Mono,
+        /// Whether the receiver has been much slower to answer than another member.
+        is_slow: bool,
     },
     /// The response to `ClockQuestion`.
     ClockAnswer {

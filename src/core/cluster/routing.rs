@@ -142,7 +142,8 @@ impl Cluster {
             Message::Remembers(position) => {
                 self.with_rollback(|rollback, cx| rollback.on_own_position(cx, from, position));
             }
-            Message::ClockQuestion { asked } => {
+            Message::ClockQuestion { asked, is_slow } => {
+                self.clocks.on_question(from, is_slow, now.mono);
                 cx.out.send_now(from, Message::ClockAnswer { asked, unix_ms: now.unix_ms });
             }
             Message::ClockAnswer { asked, unix_ms } => {

@@ -16,6 +16,7 @@
 use std::collections::BTreeMap;
 
 use super::round_trips::{RoundTrips, Samples};
+use super::slowness::Slowness;
 use crate::causality::NodeId;
 use crate::cluster::{Context, Message, Severity};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
@@ -57,6 +58,7 @@ pub(crate) struct Clocks {
     started: Mono,
     next_round: Mono,
     peers: BTreeMap<NodeId, Peer>,
+    slowness: Slowness,
     /// The check that the shards have, and whether the shell has yet to pass it on.
     check: ClockCheck,
     has_new_check: bool,
@@ -78,6 +80,7 @@ pub(crate) struct Clocks {
 struct Peer {
     /// When the peer was last asked; only the answer to that question counts.
     asked: Option<Mono>,
+    has_answered: bool,
     /// The origin of the peer's clock in milliseconds, and the time of that reading.
     reading: Option<(i64, Mono)>,
     /// The least and the greatest origin that its answers allow, in milliseconds.
@@ -93,6 +96,7 @@ impl Clocks {
             started: now,
             next_round: now,
             peers: BTreeMap::new(),
+            slowness: Slowness::default(),
             check: ClockCheck::Pending,
             has_new_check: true,
             report: ClockReport::default(),
@@ -110,11 +114,18 @@ impl Clocks {
         self.next_round = now;
     }
 
+    pub(crate) fn on_question(&mut self, from: NodeId, is_slow: bool, now: Mono) {
+        self.slowness.on_verdict(from, is_slow, now);
+    }
+
     pub(crate) fn on_answer(&mut self, from: NodeId, asked: Mono, unix_ms: u64, now: Mono) {
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.asked == Some(asked)) else {
             return;
         };
         peer.round_trip.add(now.ms_since(asked));
+        if !std::mem::replace(&mut peer.has_answered, true) {
+            self.slowness.on_answer(from, now.ms_since(asked));
+        }
         let read_us = i64::try_from(unix_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
         self.fastest_us = self.fastest_us.max(Some(read_us.saturating_sub_unsigned(now.0)));
         // A slow answer says little about when the clock was read.
@@ -171,13 +182,17 @@ impl Clocks {
         self.peers.retain(|node, _| roles.contains_key(node));
         let mut requests = 0;
         let most = REQUESTS_MAX.max((roles.len() as u64).div_ceil(INTERVAL_MS / ROUND_MS));
-        for &node in roles.keys().filter(|&&node| node != cx.me && cx.links.reaches(node)) {
+        let others = roles.keys().copied().filter(|&node| node != cx.me && cx.links.reaches(node));
+        self.slowness.update(others.clone().filter(|&node| link.layout.same_site(cx.me, node)));
+        let is_in_doubt = self.slowness.is_in_doubt() && roles.len() as u64 <= most;
+        for node in others {
             let peer = self.peers.entry(node).or_default();
-            let is_due = peer.asked.is_none_or(|at| now.ms_since(at) >= INTERVAL_MS);
-            if is_due && requests < most {
+            let interval_ms = if is_in_doubt && peer.has_answered { ROUND_MS } else { INTERVAL_MS };
+            if peer.asked.is_none_or(|at| now.ms_since(at) >= interval_ms) && requests < most {
                 requests += 1;
-                peer.asked = Some(now);
-                cx.out.send_now(node, Message::ClockQuestion { asked: now });
+                (peer.asked, peer.has_answered) = (Some(now), false);
+                let is_slow = self.slowness.is_slow(node);
+                cx.out.send_now(node, Message::ClockQuestion { asked: now, is_slow });
             }
         }
         let origins = self.origins(cx);
@@ -214,8 +229,9 @@ impl Clocks {
         let Some(layout) = cx.chain.layout() else { return };
         let is_far = |node| !layout.same_site(cx.me, node) && cx.links.reaches(node);
         let far = self.peers.iter().filter(|(node, _)| is_far(**node));
-        let round_trips: RoundTrips =
+        let mut round_trips: RoundTrips =
             far.map(|(&node, peer)| (node, peer.round_trip.estimate_ms())).collect();
+        round_trips.slow = self.slowness.members(cx.me, cx.now.mono);
         if round_trips != *cx.links.round_trips() {
             self.new_round_trips = Some(round_trips.clone());
             cx.links.set_round_trips(round_trips);

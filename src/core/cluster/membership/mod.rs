@@ -15,5 +15,6 @@ pub(super) mod rollback;
 pub(super) mod round_trips;
 pub(super) mod secret;
 pub(super) mod site_checks;
+mod slowness;
 pub(super) mod stray;
 pub(super) mod witnesses;

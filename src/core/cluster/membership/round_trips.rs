@@ -27,9 +27,14 @@ const ASSUMED_MS: u64 = 150;
 /// The highest estimate, in milliseconds. A slower answer shows congestion, not distance.
 const ESTIMATE_MS_MAX: u64 = 500;
 
-/// The estimates for the reachable members of other sites, in milliseconds. Cheap to clone.
+/// How long other members take to answer. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RoundTrips(Arc<BTreeMap<NodeId, u64>>);
+pub struct RoundTrips {
+    /// The estimates for the reachable members of other sites, in milliseconds.
+    far: Arc<BTreeMap<NodeId, u64>>,
+    /// The slow members of this site (`slowness.rs`).
+    pub(crate) slow: Vec<NodeId>,
+}
 
 /// The last two samples of one link, in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,7 +42,7 @@ pub(super) struct Samples([Option<u64>; 2]);
 
 impl RoundTrips {
     pub(crate) fn get(&self, node: NodeId) -> Option<u64> {
-        self.0.get(&node).copied()
+        self.far.get(&node).copied()
     }
 
     /// How much longer than a near node this one may take to answer: its round-trip time, and a
@@ -50,12 +55,12 @@ impl RoundTrips {
     /// Whether no node needs an allowance.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.far.is_empty()
     }
 
     /// The allowance of the farthest of these nodes.
     pub(crate) fn farthest_ms(&self, nodes: impl IntoIterator<Item = NodeId>) -> u64 {
-        if self.0.is_empty() {
+        if self.far.is_empty() {
             return 0;
         }
         nodes.into_iter().map(|node| self.allowance_ms(node)).max().unwrap_or(0)
@@ -64,16 +69,16 @@ impl RoundTrips {
     /// The allowance of the farthest member.
     #[inline(always)]
     pub(crate) fn longest_ms(&self) -> u64 {
-        if self.0.is_empty() {
+        if self.far.is_empty() {
             return 0;
         }
-        self.0.values().max().map_or(0, |&ms| with_jitter(ms))
+        self.far.values().max().map_or(0, |&ms| with_jitter(ms))
     }
 }
 
 impl FromIterator<(NodeId, u64)> for RoundTrips {
     fn from_iter<I: IntoIterator<Item = (NodeId, u64)>>(estimates: I) -> Self {
-        Self(Arc::new(estimates.into_iter().collect()))
+        Self { far: Arc::new(estimates.into_iter().collect()), slow: Vec::new() }
     }
 }
 

@@ -117,10 +117,10 @@ pub(crate) fn responsive_peer(cx: &Context<'_>, quorum: Quorum<'_>) -> Option<No
         if view.is_me(node) || !view.reaches(node) || is_unresponsive(cx, node) {
             continue;
         }
-        if view.is_near(node) {
+        if view.is_near(node) && !view.is_slow(node) {
             return Some(node);
         }
-        far = far.or(Some(node));
+        far = if view.is_slow(node) { Some(node) } else { far.or(Some(node)) };
     }
     far
 }
@@ -128,5 +128,8 @@ pub(crate) fn responsive_peer(cx: &Context<'_>, quorum: Quorum<'_>) -> Option<No
 /// Whether a node is likely to answer so soon that an optional request is worth the wait.
 pub(crate) fn is_prompt(cx: &Context<'_>, node: NodeId) -> bool {
     let (latency, now) = (&cx.latency, cx.now.mono);
-    cx.view.is_near(node) && !latency.is_avoided(node, now) && !latency.is_unresponsive(node, now)
+    cx.view.is_near(node)
+        && !cx.view.is_slow(node)
+        && !latency.is_avoided(node, now)
+        && !latency.is_unresponsive(node, now)
 }

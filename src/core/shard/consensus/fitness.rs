@@ -1,5 +1,5 @@
 //! Whether this node is fit to lead logs: it is not if it is stopping, has no room for new values,
-//! or waits too long for its disk.
+//! waits too long for its disk, or is slow in the eyes of its peers.
 //!
 //! An unfit node hands its logs to a healthy majority (`leader/handoff.rs`), and leads again only
 //! if no other replica will.
@@ -16,13 +16,17 @@ pub(super) enum Unfit {
     Full,
     /// A put of this time is still not durable, or no read has finished since.
     Stalled(Mono),
+    /// Only in masterless mode, where a handoff interrupts nobody.
+    Slow,
 }
 
 impl Env<'_, '_> {
     pub(super) fn unfit(&self) -> Option<Unfit> {
         let Some(condition) = self.cx.reason_to_avoid(Duty::LeadLog) else {
             // A round that waits for a read has made no put that could stall.
-            return self.cx.reads_stalled_since().map(Unfit::Stalled);
+            let is_slow = self.cx.view.is_slow(self.me) && !self.quorums.has_primary;
+            let stalled = self.cx.reads_stalled_since().map(Unfit::Stalled);
+            return stalled.or(is_slow.then_some(Unfit::Slow));
         };
         if condition == Condition::Stalled {
             return self.cx.stalled_since().map(Unfit::Stalled);

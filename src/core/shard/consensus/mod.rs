@@ -201,7 +201,7 @@ impl Consensus {
     }
 
     /// Makes every log that is led here look for a successor.
-    pub(crate) fn begin_stop(&mut self) {
+    pub(crate) fn seek_successors(&mut self) {
         self.due.extend(self.logs.keys());
     }
 

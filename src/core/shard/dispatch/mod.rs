@@ -376,8 +376,14 @@ impl Shard {
         self.features.content_check.hurry(now);
     }
 
-    /// Takes the round-trip times to other sites, by which timeouts are extended.
+    /// Takes the round-trip times to other sites, by which timeouts are extended, and the slow
+    /// members of this one.
     pub(crate) fn set_round_trips(&mut self, round_trips: RoundTrips) {
+        let view = &mut self.shared.view;
+        if view.me().is_some_and(|me| round_trips.slow.contains(&me) && !view.is_slow(me)) {
+            self.features.consensus.seek_successors();
+        }
+        view.slow.clone_from(&round_trips.slow);
         self.shared.latency.round_trips = round_trips;
     }
 
@@ -479,7 +485,7 @@ impl Shard {
     /// stop. It serves requests as before.
     pub(crate) fn begin_stop(&mut self) {
         self.shared.health.is_stopping = true;
-        self.features.consensus.begin_stop();
+        self.features.consensus.seek_successors();
     }
 
     /// After [`Shard::begin_stop`]: whether every log that can be handed over has been.

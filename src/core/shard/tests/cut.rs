@@ -184,7 +184,7 @@ fn slow_world(keys: usize) -> World {
     let tickets: Vec<_> = (1_000_000..).take(keys).map(|it| world.ask(0, 0, set(it))).collect();
     world.run();
     assert!(tickets.iter().all(|ticket| world.replies[ticket].has_written()));
-    world.distance_us = 40_000;
+    (world.distance_us, world.extension_ms) = (40_000, 30_000);
     world
 }
 
@@ -198,7 +198,7 @@ fn a_count_and_a_second_flush_wait_for_a_long_flush_while_writers_go_on() {
     assert!(matches!(reply, Reply::Count(0..=2)), "{reply:?}");
     assert!(world.now.mono.ms_since(began) > 1_500 + u64::from(SCAN_TIMEOUT_MS));
     assert!(writer.acknowledged > 10, "{}", writer.acknowledged);
-    world.run();
+    wait(world, 10_000);
     assert!([first, second].iter().all(|it| matches!(world.replies[it], Reply::Count(_))));
 }
 

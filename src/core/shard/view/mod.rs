@@ -35,6 +35,8 @@ pub(crate) struct ShardView {
     reachable: Vec<u128>,
     /// See [`Input::Sick`](super::Input::Sick).
     pub(crate) sick: BTreeSet<NodeId>,
+    /// The members of this site that are much slower than another, possibly with this node.
+    pub(crate) slow: Vec<NodeId>,
     /// The members that report a full disk or full memory.
     pub(crate) full: BTreeSet<NodeId>,
     /// The requests to refuse, because this node has formed its cluster by mistake.
@@ -79,6 +81,11 @@ impl ShardView {
 
     pub(crate) fn is_me(&self, node: NodeId) -> bool {
         self.me() == Some(node)
+    }
+
+    #[inline]
+    pub(crate) fn is_slow(&self, node: NodeId) -> bool {
+        !self.slow.is_empty() && self.slow.contains(&node)
     }
 
     /// Whether requests may be sent to `node` now.

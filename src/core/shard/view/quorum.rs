@@ -218,11 +218,15 @@ impl<'a> Quorum<'a> {
     }
 
     /// The reachable replicas in the order in which to ask them: this node first, because it is
-    /// nearest, then the rest of its site, then the others. Each part is in preference order.
+    /// nearest, then the rest of its site with the slow ones last, then the others. Each part is in
+    /// preference order.
     pub(crate) fn candidates(self, view: &ShardView) -> impl Iterator<Item = NodeId> {
         let me = view.me();
         let own = self.members().filter(move |&node| Some(node) == me);
         let near = self.members().filter(move |&node| Some(node) != me && view.is_near(node));
+        let near = near.filter(|&node| !view.is_slow(node));
+        let slow = view.slow.iter().copied();
+        let near = near.chain(slow.filter(move |&node| Some(node) != me && self.includes(node)));
         let far = self.members().filter(|&node| !view.is_near(node));
         own.chain(near).chain(far).filter(|&node| view.reaches(node))
     }

@@ -305,7 +305,10 @@ impl Submission {
     /// The replica to ask. At least one can be reached.
     fn choose(&mut self, cx: &Context<'_>, client: &LogClient, quorums: &Quorums<'_>) -> NodeId {
         let me = cx.view.me().filter(|_| quorums.has_primary);
+        // A slow node has probably handed its logs off. If not, another replica names it.
+        let is_slow = |node: &NodeId| cx.view.is_slow(*node) && !quorums.has_primary;
         let leader = client.leaders.get(self.partition).copied();
+        let leader = leader.filter(|node| self.attempts > 0 || !is_slow(node));
         let is_usable = |node: &NodeId| quorums.current.contains(node) && cx.view.reaches(*node);
         if let Some(me) = me.filter(|me| is_usable(me) && self.redirects(client, quorums)) {
             return me;
@@ -316,7 +319,7 @@ impl Submission {
         // The coordinators of a site try the replicas in the same order, so they agree on a leader.
         // Their own site comes first, so the site that first uses a partition gets its leader.
         let replicas = quorums.current.iter().copied();
-        let near = replicas.clone().filter(|&node| cx.view.is_near(node));
+        let near = replicas.clone().filter(|node| cx.view.is_near(*node) && !is_slow(node));
         let mut usable = leader.into_iter().chain(me).chain(near).chain(replicas).filter(is_usable);
         let fresh = usable.clone().find(|node| !self.avoid.contains(node));
         fresh.unwrap_or_else(|| {

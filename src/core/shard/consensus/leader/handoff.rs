@@ -21,7 +21,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::calls::Work;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::fitness::Unfit;
-use crate::shard::protocol::consensus::Phase;
+use crate::shard::protocol::consensus::{Phase, VoterStatus};
 use crate::time::Mono;
 
 /// How long a leader tries to finish its entry before it steps down anyway, in milliseconds.
@@ -30,6 +30,9 @@ const FINISH_MS: u64 = 500;
 const INQUIRY_MS: u64 = 200;
 /// After a stall of this many milliseconds, any replica that answers is taken for a better leader.
 const HUNG_MS: u64 = 2_000;
+/// How long a slow leader serves requests before it hands off, in milliseconds. It may lead only
+/// because the others have declined.
+const SLOW_TERM_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Handoff {
@@ -118,6 +121,12 @@ fn successor(
     let is_better = |node, member: &Member| match unfit {
         Unfit::Stopping => true,
         Unfit::Full => has_room(node, member),
+        Unfit::Slow => {
+            (!work.has_requests || env.now().ms_since(term.since) >= SLOW_TERM_MS)
+                && member.status == VoterStatus::Voter
+                && member.answered > 0
+                && !term.is_full(env, node)
+        }
         Unfit::Stalled(since) => {
             let is_campaign = proposer.phase().is_none();
             // If the stalled put belongs to another partition, the leader's own replica still

@@ -125,6 +125,8 @@ pub(crate) struct World {
     pub faults: Faults,
     /// The shortest delay of a message between nodes, in microseconds.
     pub distance_us: u64,
+    /// How long after its timeout a request may be answered, in milliseconds.
+    pub extension_ms: u64,
     pub random: Xoshiro256PlusPlus,
     pub oracle: Oracle,
     pub layout: Arc<Layout>,
@@ -177,6 +179,7 @@ impl World {
             clock_lead_ms: 0,
             faults,
             distance_us: 0,
+            extension_ms: 0,
             random,
             oracle: Oracle::default(),
             layout,
@@ -330,7 +333,7 @@ impl World {
     ) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        let due = self.now.mono.plus_ms(u64::from(request.left_ms));
+        let due = self.now.mono.plus_ms(u64::from(request.left_ms) + self.extension_ms);
         let mut visible = BTreeSet::new();
         match &request.op {
             Op::Put { value, .. } => self.oracle.begin(value, seen),
