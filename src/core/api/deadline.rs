@@ -11,8 +11,8 @@
 //!    [each page](Deadline::for_next_page) of a split collection, and a strict read that must
 //!    delete an expired value, which gets the default time of a write.
 //! 5. A flush has no deadline as a whole. Each of its cuts, scans and deletes has one.
-//! 6. A default timeout does not run out while a cut waits for a flush that makes progress, or
-//!    while a write waits for the transaction of a cut.
+//! 6. A default timeout does not run out while a cut waits for a flush that makes progress. A
+//!    strict write that waits for the transaction of a cut has up to four seconds in all.
 //!
 //! When to ask another replica within this time is decided in `shard/calls/patience.rs`.
 

@@ -1,13 +1,13 @@
 //! What a shard remembers of its cuts, and the writes that wait for one (`replication/cut/`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::api::Request;
 use crate::api::deadline::Deadline;
+use crate::api::{Consistency, Request};
 use crate::bounds::Bound;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{BucketId, PartitionId, Token};
@@ -24,6 +24,8 @@ const LISTING_NUMBERS: u64 = 2_047;
 const HELD_MAX: usize = 8;
 /// The longest pause within one site, in milliseconds, unless a transaction extends it.
 pub(crate) const PAUSE_MS_MAX: u64 = 750;
+/// The time within which a paused write with default settings is answered, in milliseconds.
+const PATIENCE_MS: u64 = 4_000;
 /// The writes that may wait at one shard. Further ones go ahead.
 const PAUSED_MAX: usize = 16 * 1024;
 /// How long a drain lasts after its last notice, in milliseconds. In all it lasts twice as long.
@@ -98,8 +100,7 @@ pub(crate) struct Cut {
 /// A period in which a shard starts no write. The gap before the next pause is as long, up to
 /// [`PAUSE_MS_MAX`].
 ///
-/// A write loses at most half of its timeout. After that it goes ahead if its client has chosen the
-/// timeout, and otherwise waits on, as it would for a slow script in Redis.
+/// A write keeps half of its timeout, and goes ahead after [`longest_wait_ms`].
 #[derive(Debug, Default)]
 pub(crate) struct WritePause {
     /// The cuts that want the pause, each with its buckets or `None` for all.
@@ -110,6 +111,8 @@ pub(crate) struct WritePause {
     writes: Vec<PausedWrite>,
     /// When the first of them must go ahead.
     first_due: Option<Mono>,
+    /// The writes that have gone ahead during this pause, and must not wait for it again.
+    overdue: BTreeSet<Ticket>,
 }
 
 #[derive(Debug)]
@@ -242,9 +245,10 @@ impl WritePause {
 
     /// Whether a request must wait.
     #[inline]
-    pub(crate) fn delays(&self, request: &Request, now: Mono) -> bool {
+    pub(crate) fn delays(&self, ticket: Ticket, request: &Request, now: Mono) -> bool {
         !self.cuts.is_empty()
             && request.op.is_write()
+            && !self.overdue.contains(&ticket)
             && self.delays_write(request.op.bucket(), request.left_ms, now)
     }
 
@@ -262,7 +266,7 @@ impl WritePause {
 
     pub(crate) fn push(&mut self, ticket: Ticket, request: Box<Request>, now: Mono) {
         let write = PausedWrite { ticket, request, since: now };
-        self.first_due = earliest([self.first_due, write.due()]);
+        self.first_due = earliest([self.first_due, Some(write.due())]);
         self.writes.push(write);
     }
 
@@ -271,9 +275,10 @@ impl WritePause {
         if self.first_due.is_none_or(|due| now < due) {
             return Vec::new();
         }
-        let is_due = |write: &mut PausedWrite| write.due().is_some_and(|due| due <= now);
-        let urgent = self.writes.extract_if(.., is_due).map(|write| write.resume(now)).collect();
-        self.first_due = self.writes.iter().filter_map(PausedWrite::due).min();
+        let is_due = |write: &mut PausedWrite| write.due() <= now;
+        let urgent: Vec<_> = self.writes.extract_if(.., is_due).map(|it| it.resume(now)).collect();
+        self.overdue.extend(urgent.iter().map(|&(ticket, _)| ticket));
+        self.first_due = self.writes.iter().map(PausedWrite::due).min();
         urgent
     }
 
@@ -286,14 +291,23 @@ impl WritePause {
         }
         self.next_start = self.start.max(now.plus_ms(now.ms_since(self.start).min(PAUSE_MS_MAX)));
         self.first_due = None;
+        self.overdue.clear();
         self.writes.drain(..).map(|write| write.resume(now)).collect()
     }
 }
 
+/// How long a request with this timeout waits for a pause: half of it. One with default settings
+/// is patient and may wait longer, as it would for a slow script in Redis.
+pub(crate) fn longest_wait_ms(timeout_ms: u32, is_patient: bool) -> u64 {
+    let half_ms = u64::from(timeout_ms / 2);
+    if is_patient { half_ms.max(PATIENCE_MS.saturating_sub(half_ms)) } else { half_ms }
+}
+
 impl PausedWrite {
-    fn due(&self) -> Option<Mono> {
-        let half_ms = u64::from(self.request.left_ms / 2);
-        self.request.is_timeout_chosen.then(|| self.since.plus_ms(half_ms))
+    fn due(&self) -> Mono {
+        let is_patient =
+            !self.request.is_timeout_chosen && self.request.level == Consistency::Strict;
+        self.since.plus_ms(longest_wait_ms(self.request.left_ms, is_patient))
     }
 
     fn resume(mut self, now: Mono) -> (Ticket, Box<Request>) {

@@ -50,7 +50,7 @@ impl Features {
         if self.bootstrap.is_awaited {
             return self.bootstrap.wait(cx, ticket, request);
         }
-        if cx.cuts.pause.delays(&request, cx.now.mono) {
+        if cx.cuts.pause.delays(ticket, &request, cx.now.mono) {
             return cx.cuts.pause.push(ticket, request, cx.now.mono);
         }
         if let Op::Conditional(command) = &request.op

@@ -203,13 +203,24 @@ fn a_count_and_a_second_flush_wait_for_a_long_flush_while_writers_go_on() {
 }
 
 #[test]
-fn writers_wait_for_a_script_whose_listing_outlasts_their_timeout() {
-    let (world, mut writer) = (&mut slow_world(8_000), Writer::new(false));
-    let (script, began) = ("EVAL return(#redis.call('keys','1??????')) 0", world.now.mono);
-    world.distance_us = 150_000;
-    assert_eq!(value(&writer.beside(world, request(run_of(script)))), Value::Integer(8_000));
-    assert!(world.now.mono.ms_since(began) > WRITE_TIMEOUT_MS.into());
-    writer.run_for(world, 2);
+fn writers_wait_for_a_slow_script_that_lists_keys_but_are_answered_in_four_seconds() {
+    let (world, mut writer) = (&mut slow_world(2_000), Writer::new(false));
+    let mut longest_ms = 0;
+    for distance_ms in [60, 80, 100, 130, 160, 200, 300] {
+        (world.distance_us, world.extension_ms) = (distance_ms * 1_000, 60_000);
+        let script = request(run_of("EVAL return(#redis.call('keys','1??????')) 0"));
+        let (ticket, began) = (world.ask(0, 0, script), world.now.mono);
+        world.extension_ms = 4_000 - u64::from(WRITE_TIMEOUT_MS);
+        while !world.replies.contains_key(&ticket) {
+            writer.step(world);
+        }
+        if !matches!(world.replies[&ticket], Reply::Fault(_)) {
+            assert_eq!(value(&world.replies[&ticket]), Value::Integer(2_000));
+            longest_ms = longest_ms.max(world.now.mono.ms_since(began));
+        }
+        writer.run_for(world, 2);
+    }
+    assert!(longest_ms > WRITE_TIMEOUT_MS.into(), "{longest_ms}");
 }
 
 #[test]

@@ -17,6 +17,7 @@ use crate::causality::{Object, PartitionClock};
 use crate::hash::{Key, Token};
 use crate::limits::{PAGE_KEYS_MAX, WRITE_TIMEOUT_MS};
 use crate::planted::{Bug, planted};
+use crate::shard::calls::cuts::longest_wait_ms;
 use crate::shard::calls::log_requests::{Continuation, build_job, submit};
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::{Message, Origin, Seq};
@@ -66,7 +67,9 @@ struct PausedRead {
     origin: Origin,
     key: Key,
     deadline: Deadline,
-    is_timeout_chosen: bool,
+    timeout_ms: u32,
+    /// When it goes ahead in spite of a pause.
+    due: Mono,
     seen: PartitionClock,
     next_poll: Mono,
 }
@@ -108,8 +111,9 @@ impl LogRead {
         seen: PartitionClock,
     ) {
         let (key, deadline) = (key.clone(), self.extend(cx, deadline));
-        let (is_timeout_chosen, next_poll) = (self.is_timeout_chosen, cx.now.mono);
-        let read = PausedRead { origin, key, deadline, is_timeout_chosen, seen, next_poll };
+        let (timeout_ms, next_poll) = (deadline.left_ms(cx.now.mono), cx.now.mono);
+        let due = cx.now.mono.plus_ms(longest_wait_ms(timeout_ms, !self.is_timeout_chosen));
+        let read = PausedRead { origin, key, deadline, timeout_ms, due, seen, next_poll };
         if let Some(read) = Box::new(read).advance(cx) {
             let id = cx.operations.open();
             cx.wait(id, Some(read));
@@ -142,11 +146,11 @@ impl PausedRead {
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let (origin, now) = (self.origin, cx.now.mono);
         let left_ms = self.deadline.left_ms(now);
-        let patience_ms = if self.is_timeout_chosen { left_ms } else { WRITE_TIMEOUT_MS };
         if matches!(origin, Origin::Client(_))
-            && cx.cuts.pause.delays_write(Some(self.key.bucket), patience_ms, now)
+            && now < self.due
+            && cx.cuts.pause.delays_write(Some(self.key.bucket), self.timeout_ms, now)
         {
-            self.deadline = self.deadline.max(Deadline::after(now, patience_ms / 2));
+            self.deadline = self.deadline.max(Deadline::after(now, self.timeout_ms / 2));
             self.next_poll = now.plus_ms(PAUSE_POLL_MS);
             return Some(self);
         }
