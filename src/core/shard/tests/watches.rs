@@ -77,6 +77,23 @@ fn a_key_that_comes_and_goes_within_one_transaction_has_changed() {
 }
 
 #[test]
+fn a_key_that_expires_has_changed_whichever_request_deletes_it() {
+    for nodes in [1, 3] {
+        let world = &mut cluster(nodes, 1, 16);
+        for finder in ["SET k v XX", "GET k | INCR {k}n", "GET k | INCR a"] {
+            let watched = watch(world, 0, "k");
+            say(world, 0, "SET k v NX PX 10");
+            pass(world, 20);
+            world.call(0, request(block(BTreeMap::new(), finder)));
+            for own in BLOCKS {
+                let result = value(&world.call(0, request(block(watched.clone(), own))));
+                assert_eq!(result, Value::NullArray, "{finder}; {own}");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_watch_that_outlasts_a_purge_holds_only_if_no_value_can_have_expired() {
     let (key, value) = (Key::plain("k"), "v".into());
     let plain = Op::Put { key, value, context: WriteContext::Known, expiry: Expiry::After(10) };

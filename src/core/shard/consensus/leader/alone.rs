@@ -49,12 +49,16 @@ impl Leader {
         let state = (Room::default(), std::mem::take(&mut self.deletions));
         let mut evaluation = Evaluation::new(env, replica, head, None, read, state);
         let result = evaluation.run(env, waiter, &BTreeSet::new(), &mut self.requests);
-        self.deletions = evaluation.end_requests(env);
-        let Ok(Some(mut reply)) = result else { return AtOnce::Declined };
+        let Ok(Some(mut reply)) = result else {
+            self.deletions = evaluation.into_deletions(env);
+            return AtOnce::Declined;
+        };
         self.requests.on_pages_written(evaluation.seal_pages(env));
         let key_events = evaluation.take_key_events(&waiter.job.task);
-        if let (Some(entry), _) =
-            evaluation.finish(env, self.proposer.term.id_after(head), &mut self.requests.intents)
+        let (entry, _) =
+            evaluation.finish(env, self.proposer.term.id_after(head), &mut self.requests.intents);
+        self.deletions = evaluation.into_deletions(env);
+        if let Some(entry) = entry
             && !self.proposer.decide_alone(env, replica, head, &entry, &[])
         {
             self.proposer.propose(env, replica, entry);

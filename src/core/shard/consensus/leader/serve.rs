@@ -246,12 +246,12 @@ impl Leader {
         let mut evaluation = Evaluation::new(env, replica, head, ids, read, state);
         let pending = round.run(env, (&mut evaluation, &check), &mut self.requests, term);
         self.requests.on_pages_written(evaluation.seal_pages(env));
-        self.deletions = evaluation.end_requests(env);
         // Without a read that covers all keys, the next broadcast must confirm the replies.
         let read_serial = check.read_serial().filter(|_| !evaluation.has_read_late());
         let serial = read_serial.unwrap_or(self.proposer.next_serial());
         let (entry, basis) =
             evaluation.finish(env, term.id_after(head), &mut self.requests.intents);
+        self.deletions = evaluation.into_deletions(env);
 
         let is_alone = is_alone(env);
         let decide_alone = |entry| self.proposer.decide_alone(env, replica, head, entry, &pending);

@@ -120,9 +120,10 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Charges the work to the shard's turn. Returns the leader's deletes, including the new ones.
-    pub(crate) fn end_requests(&mut self, env: &mut Env<'_, '_>) -> Deletions {
+    /// It comes last, because `finish` deletes expired values.
+    pub(crate) fn into_deletions(self, env: &mut Env<'_, '_>) -> Deletions {
         env.cx.turn_budget.spend(env.cx.now.mono, self.workspace.steps);
-        std::mem::take(&mut self.workspace.deletions)
+        self.workspace.deletions
     }
 
     /// The keyspace events of the request that has just run.
