@@ -105,6 +105,19 @@ CONTROLS = [
     Control("mget-collects-once", Rules(collect_twice=False), _calm(mix="set mget"), 7),
     Control("mget-asks-only-a-peer", Rules(confirm_local_copy=False), _calm(mix="set mget"), 2753),
     Control(
+        "mget-trusts-a-crashed-leader",
+        Rules(leader_may_lose_write=False),
+        _calm(
+            script="set:a:0 | get:b:2 set:b:2 get:a:2 get:a:1" + " | get:b:1 mget:a:1" * 3,
+            overlap=True,
+            power_loss=0.5,
+            timeout=200,
+            stragglers=0,
+            stalls=0.3,
+        ),
+        1017,
+    ),
+    Control(
         "mget-misses-a-delete",
         Rules(confirm_absence=False),
         _calm(

@@ -7,7 +7,7 @@ from .cluster import Cluster
 from .log import Log
 from .replica import Replica
 from .scheduler import Process
-from .versions import KEYS, Copy, Value
+from .versions import KEYS, LOG, Copy, Value
 
 TRIES = 3
 
@@ -27,15 +27,22 @@ def mget(cluster: Cluster, log: Log, node: Replica) -> Process[dict[str, Value]]
 
 
 def _first_collect(cluster: Cluster, node: Replica, key: str) -> Process[Copy]:
-    """Of three replicas, each holds only versions that are on a majority or are unconfirmed."""
+    """Of three replicas, the local copy suffices if it is surely on another one too."""
     may_suffice = cluster.scenario.replicas == 3 or not cluster.rules.local_copy_needs_three
     if may_suffice and node in cluster.replicas[key]:
         # The key may belong to another shard, which reads it at another instant.
         answers = cluster.ask(node, node, partial(node.on_read, key))
         yield lambda: answers
-        if not answers[0].is_unconfirmed:
+        if not answers[0].is_unconfirmed and not _may_be_lost(cluster, node, answers[0].copy):
             return answers[0].copy
     return (yield from reads.read(cluster, node, key))
+
+
+def _may_be_lost(cluster: Cluster, node: Replica, copy: Copy) -> bool:
+    """Whether the winner came from another leader, which may have crashed during its fsync."""
+    if not (copy.winner and cluster.scenario.overlap and cluster.rules.leader_may_lose_write):
+        return False
+    return copy.winner.dot.actor not in (node.number, LOG)
 
 
 def _confirm(cluster: Cluster, node: Replica, key: str, first: Copy) -> Process[bool]:

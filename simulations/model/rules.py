@@ -39,6 +39,8 @@ class Rules:
     """The second collect notices that an absent key was set and deleted."""
     local_copy_needs_three: bool = True
     """The local copy suffices for the first collect only if the key has three replicas."""
+    leader_may_lose_write: bool = True
+    """The local copy does not suffice if its leader may have sent it before its own fsync."""
 
     # Several keys, and the log.
     mset: Literal["log", "batch"] = "log"

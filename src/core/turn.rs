@@ -45,7 +45,7 @@ const TURN_UNITS_MIN: u32 = 128;
 /// Each input adds a record up to this many, so that the jobs also finish under heavy load.
 const TURN_UNITS_MAX: u32 = 512;
 /// The longest that a batch waits for the next one, in milliseconds.
-const BATCH_DELAY_MS: u64 = 20;
+const BATCH_DELAY_MS: u64 = 100;
 
 /// A shard, its half of the store, and the output that is waiting for durability.
 #[derive(Debug)]

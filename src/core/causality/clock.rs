@@ -258,6 +258,13 @@ impl PartitionClock {
         earlier.next().map(|_| Dot::retirement(last, self.until(last).events()))
     }
 
+    /// Whether `actor` is retired, or this clock has events of a later actor of its node.
+    pub(crate) fn has_successor_of(&self, actor: Actor) -> bool {
+        self.entries().any(|entry| {
+            entry.actor.tag() == actor.tag() && entry.actor > actor || entry.retires(actor)
+        })
+    }
+
     /// This clock's entries for retired actors.
     pub(crate) fn retirements(&self) -> impl Iterator<Item = Dot> {
         self.entries().filter(|entry| entry.is_retirement())

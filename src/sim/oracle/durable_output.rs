@@ -1,5 +1,6 @@
 //! Durability oracle. O1: no output leaves a node before the put that it depends on is durable, and
-//! an acknowledged write is on as many disks as its reply says. W3: no wrong value is sent.
+//! an acknowledged write is on as many disks as its reply says. A tentative write depends only on
+//! the puts before it. W3: no wrong value is sent.
 //!
 //! Durability is read from the simulated disks. The sequence numbers by which nodes hold back
 //! output are under test, so the oracle does not use them.
@@ -43,6 +44,17 @@ pub(crate) fn check_statement(
             let told: Vec<Dot> = dots.filter(|&dot| is_judged(dot)).collect();
             check_known(truth, (place, *partition, key), &told);
             check_values(truth, place, *partition, key, object);
+        }
+        Statement::Proposes(items) => {
+            for (partition, item) in items {
+                let is_proposed = |dot: &Dot| {
+                    items.iter().any(|(home, it)| home == partition && it.dots.contains(dot))
+                };
+                let earlier = item.dots.iter().map(|&dot| Dot { seq: dot.seq - 1, ..dot });
+                let earlier: Vec<Dot> = earlier.filter(|dot| !is_proposed(dot)).collect();
+                check_known(truth, (place, *partition, &item.key), &earlier);
+                check_values(truth, place, *partition, &item.key, &item.object);
+            }
         }
         Statement::Durable(events) => {
             let missing = events.iter().copied().find(|&event| {

@@ -59,6 +59,8 @@ pub(crate) struct Latency {
     /// The round-trip times to other sites, as the control plane measures them.
     pub(crate) round_trips: RoundTrips,
     pub(crate) pace: Pace,
+    /// Whether both followers have answered the last offer of a log at about the same time.
+    pub(crate) votes_come_together: bool,
 }
 
 impl Latency {

@@ -14,11 +14,18 @@ pub(crate) struct Loopback {
     /// Messages whose put is not durable yet, by that put and then by arrival.
     deferred: VecDeque<(Seq, Message)>,
     durable: Seq,
+    /// The newest put for which a deferred message wants an fsync.
+    awaited: Seq,
 }
 
 impl Loopback {
     pub(crate) fn push(&mut self, depends_on: Seq, message: Message) {
         self.pending.push_back((depends_on, message));
+    }
+
+    /// Like `push` for a put of this step, which may wait for the next batch all the same.
+    pub(crate) fn push_unhurried(&mut self, depends_on: Seq, message: Message) {
+        self.defer(depends_on, message);
     }
 
     /// The newest put that is known to be durable.
@@ -28,7 +35,7 @@ impl Loopback {
 
     /// Whether a message waits for a put that is newer than `seq`.
     pub(crate) fn awaits_put_after(&self, seq: Seq) -> bool {
-        self.deferred.back().is_some_and(|(awaited, _)| *awaited > seq)
+        self.awaited > seq.max(self.durable)
     }
 
     /// Records that every put up to `upto` is durable, and releases the messages that waited.
@@ -52,13 +59,18 @@ impl Loopback {
                 return Some(message);
             }
             sometimes!("a loopback message waited for the disk");
-            if self.deferred.back().is_none_or(|(last, _)| *last <= seq) {
-                self.deferred.push_back((seq, message));
-            } else {
-                let place = self.deferred.partition_point(|(other, _)| *other <= seq);
-                self.deferred.insert(place, (seq, message));
-            }
+            self.awaited = self.awaited.max(seq);
+            self.defer(seq, message);
         }
         None
+    }
+
+    fn defer(&mut self, seq: Seq, message: Message) {
+        if self.deferred.back().is_none_or(|(last, _)| *last <= seq) {
+            self.deferred.push_back((seq, message));
+        } else {
+            let place = self.deferred.partition_point(|(other, _)| *other <= seq);
+            self.deferred.insert(place, (seq, message));
+        }
     }
 }

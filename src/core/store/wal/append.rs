@@ -5,6 +5,8 @@
 //! retried. After a failed fsync the kernel may mark the lost pages clean, so a second fsync would
 //! falsely succeed ("fsyncgate", 2018).
 
+use std::ops::RangeInclusive;
+
 use bytes::{Bytes, BytesMut};
 
 use super::bloom::Filter;
@@ -29,7 +31,9 @@ use crate::time::{Mono, Now};
 
 /// Idle time after an fsync before a Noop group is appended, in milliseconds. The last fsynced
 /// group is then no longer last in the WAL, so corruption in it cannot pass for a torn tail.
-const NOOP_AFTER_MS: u64 = 10;
+/// A write that meets the Noop's fsync waits for two, so a slow disk idles for several fsyncs.
+const NOOP_AFTER_MS: RangeInclusive<u64> = 10..=250;
+const NOOP_AFTER_SYNCS: u64 = 8;
 /// Idle time after which a wasteful active segment is sealed, in milliseconds. Only sealed segments
 /// are compacted.
 const SEAL_AFTER_MS: u64 = 30_000;
@@ -240,7 +244,7 @@ impl Wal {
                 self.status.syncs += 1;
                 self.lsns.synced = self.lsns.next;
                 self.lsns.proof = self.append.proving.take().unwrap_or(self.lsns.proof);
-                self.append.unsynced_since = None;
+                let written = self.append.unsynced_since.take().filter(|_| group.is_some());
                 self.append.flush = false;
                 let is_last = group.as_ref().is_none_or(|group| group.is_noop);
                 if is_last || now.mono >= self.append.stored_due {
@@ -251,7 +255,10 @@ impl Wal {
                     self.announce(now, group);
                 }
                 if self.append.staged.is_none() && self.lsns.data_end == self.lsns.next {
-                    self.append.noop_due = Some(now.mono.plus_ms(NOOP_AFTER_MS));
+                    let sync_ms = written.map_or(0, |at| now.mono.ms_since(at));
+                    let (least, most) = NOOP_AFTER_MS.into_inner();
+                    let idle_ms = (NOOP_AFTER_SYNCS * sync_ms).clamp(least, most);
+                    self.append.noop_due = Some(now.mono.plus_ms(idle_ms));
                 }
             }
             Step::Idle | Step::Written(_) => unreachable!("only what was submitted returns"),

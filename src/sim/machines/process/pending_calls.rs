@@ -41,6 +41,9 @@ pub(crate) enum Statement {
         /// another node's data, and only its own events must be on its disk.
         holds: bool,
     },
+    /// The sender asks for a verdict on new writes. Those need not be durable yet, but its earlier
+    /// events of their partitions must be.
+    Proposes(Vec<(PartitionId, ReplicaItem)>),
     /// These events are durable on the sender.
     Durable(Vec<(PartitionId, Dot)>),
     /// These events of a key are durable on the sender, as a hint for one of the key's replicas.
@@ -133,6 +136,12 @@ impl PendingCalls {
     #[expect(clippy::too_many_lines, reason = "it is one table")]
     pub(crate) fn statements(&mut self, to: NodeId, message: Message) -> Vec<Statement> {
         match message {
+            Message::Replicate { partition, items, is_tentative: true, .. } => {
+                vec![Statement::Proposes(items.into_iter().map(|it| (partition, it)).collect())]
+            }
+            Message::ReplicateBatch { items, is_tentative: true, .. } => {
+                vec![Statement::Proposes(items)]
+            }
             Message::Replicate { partition, items, .. } => {
                 items.into_iter().map(|item| knows(partition, item)).collect()
             }

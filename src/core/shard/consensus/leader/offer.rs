@@ -2,7 +2,8 @@
 //!
 //! The leader evaluates on its own copy, and *offers* the entry with the versions that it has read
 //! (`basis.rs`). It votes only after another replica has, so no later leader can recover an entry
-//! that nobody has checked. Its own vote then decides, and is stored together with the values.
+//! that nobody has checked. Its own vote is stored together with the values. It decides the entry,
+//! unless the third replica's vote comes first (`proposer/own_vote.rs`).
 //!
 //! If a replica disagrees first, the leader withdraws the entry. The third replica may have voted
 //! for it, so an empty entry at the next position outranks it. Once the empty entry is decided, the
@@ -52,18 +53,12 @@ pub(super) struct OfferPolicy {
 
 impl Offer {
     pub(super) fn new(
-        env: &Env<'_, '_>,
         parent: Arc<LogEntry>,
         basis: Basis,
+        depends_on: Seq,
         guard: Option<GuardId>,
     ) -> Self {
-        Self {
-            basis: Arc::new(basis),
-            depends_on: env.owned().newest(),
-            parent,
-            verdict: None,
-            guard,
-        }
+        Self { basis: Arc::new(basis), depends_on, parent, verdict: None, guard }
     }
 
     pub(super) fn key_count(&self) -> usize {
@@ -182,10 +177,10 @@ impl OfferPolicy {
     pub(super) fn awaits_disk(
         &mut self,
         env: &mut Env<'_, '_>,
-        term: &Term,
+        Proposer { term, own_vote, .. }: &Proposer,
         next: Option<&Waiter>,
     ) -> bool {
-        let (newest, durable) = (env.owned().newest(), env.cx.loopback.durable());
+        let (newest, durable) = (own_vote.basis_put(env), env.cx.loopback.durable());
         let is_offer = |next: &Waiter| {
             self.allows(env, term, std::slice::from_ref(next))
                 && !env.cx.view.are_single_partition(next.job.task.keys())

@@ -122,7 +122,7 @@ impl Leader {
             && !replica.follower.is_applying()
             && self.round.offer().is_none()
             && !self.handoff.holds_requests(env, &self.proposer.term)
-            && (is_reading || !self.offer_policy.awaits_disk(env, &self.proposer.term, next))
+            && (is_reading || !self.offer_policy.awaits_disk(env, &self.proposer, next))
     }
 
     /// Returns whether the shard's turn is over. If so, the leader continues in a millisecond.
@@ -272,7 +272,8 @@ impl Leader {
         }
         let parent_id = head.id;
         let mut next = basis.filter(|_| !pending.is_empty()).map_or(RoundState::Idle, |keys| {
-            RoundState::Offered(Offer::new(env, parent, Basis { serial, keys }, round.guard))
+            let depends_on = self.proposer.own_vote.basis_put(env);
+            RoundState::Offered(Offer::new(parent, Basis { serial, keys }, depends_on, round.guard))
         });
         if let Some(entry) = entry {
             self.proposer.abridge_to(large_values.abridge(&entry));
@@ -314,7 +315,9 @@ impl Leader {
             }
             self.replies.confirm_offer();
             if let Some(entry) = entry {
-                self.proposer.cast_deciding_vote(env, replica, entry);
+                // A busy log goes on after this fsync, and so has more requests in each round.
+                let may_wait = self.requests.front().is_none() && self.replies.need_only_majority();
+                self.proposer.cast_deciding_vote(env, replica, entry, may_wait);
             }
         } else if entry.is_some() {
             sometimes!("a leader withdrew a log entry");

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::causality::{Dot, NodeId, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{DOT_LOG_BORROWED_MAX, REPLICA_SET_MAX};
 use crate::marks::sometimes;
@@ -41,6 +41,8 @@ pub(crate) struct DotLog {
     /// Replicas that may lack events missing from this log: those from before startup, and those
     /// evicted early.
     incomplete_for: ReplicaMask,
+    /// The events that some other replica is known to have on disk.
+    pub(crate) elsewhere: VersionVector,
     /// The tokens that a content repair watches. One is removed as soon as it may have changed.
     pub(crate) unchanged: BTreeSet<Token>,
 }
@@ -99,7 +101,7 @@ impl DotLog {
     /// Switches to a new list of holders, and forgets which events the holders are known to have.
     pub(crate) fn renumber(&mut self, holders: &[NodeId], me: NodeId) {
         self.others = Self::new(holders, me, self.max).others;
-        self.incomplete_for = self.others;
+        (self.incomplete_for, self.elsewhere) = (self.others, VersionVector::new());
         self.events.iter_mut().for_each(|event| event.known_by = 0);
         if self.others == 0 {
             self.events.clear();
@@ -181,6 +183,7 @@ impl DotLog {
     /// have.
     pub(crate) fn learn(&mut self, replica: usize, clock: &PartitionClock) {
         let (replica, others) = (bit(replica), self.others);
+        self.elsewhere.join(&clock.bases());
         self.events.retain_mut(|event| {
             if clock.contains(event.dot) {
                 event.known_by |= replica;

@@ -15,6 +15,8 @@ pub(crate) struct TentativeWrites {
     open: SmallVec<[(Token, Dot); 2]>,
     /// The number of its last dot that no peer may have accepted, although it is no longer open.
     pub(super) unconfirmed_upto: u64,
+    /// The first of this replica's latest writes that a peer has stored, and their number.
+    acknowledged: (Dot, u64),
     /// The highest dot of each other leader that this replica has refused.
     refused: VersionVector,
     /// Until this time, writes read a majority first, because a tentative one has met a rival.
@@ -45,6 +47,13 @@ impl TentativeWrites {
         self.unconfirmed_upto = self.unconfirmed_upto.max(dot.seq);
     }
 
+    /// Notes that a peer has stored an own write, tentative or not.
+    pub(crate) fn on_acknowledged(&mut self, dot: Dot) {
+        let (first, count) = self.acknowledged;
+        let follows = dot == Dot { seq: first.seq + count, ..first };
+        self.acknowledged = if follows { (first, count + 1) } else { (dot, 1) };
+    }
+
     /// Notes a refusal, which must hold for every later copy of the message too.
     pub(crate) fn refuse(&mut self, dot: Dot) {
         self.refused.raise_to(dot);
@@ -52,6 +61,16 @@ impl TentativeWrites {
 }
 
 impl Partition {
+    /// Whether a version is known to be on another replica too. That is not implied by coming from
+    /// there, because the leader of a tentative write may lose it in a crash.
+    #[inline]
+    pub(crate) fn is_elsewhere(&self, dot: Dot) -> bool {
+        let (first, count) = self.tentative.acknowledged;
+        dot.actor.is_log()
+            || dot.actor == first.actor && (first.seq..first.seq + count).contains(&dot.seq)
+            || self.dot_log.elsewhere.covers(dot)
+    }
+
     /// Whether the winner of `object` is a write of this node that no peer may have accepted.
     #[inline]
     pub(crate) fn is_unconfirmed(&self, me: NodeId, object: &Object) -> bool {
@@ -68,6 +87,7 @@ impl Partition {
         let Some(write) = sent.winner() else { return false };
         let mut rivals = self.versions(token, stored).filter(|entry| !sent.ctx.covers(entry.dot));
         self.tentative.refused.covers(write.dot)
+            || self.clock.has_successor_of(write.dot.actor)
             || stored.ctx.covers(write.dot)
             || stored.dots().any(|dot| dot.actor == write.dot.actor && dot > write.dot)
             || rivals.any(|entry| entry.rank() > write.rank())

@@ -1,7 +1,9 @@
 //! Decides when the old actors of a node are retired (`causality/retirement.rs`).
 //!
 //! Each node retires its own, once every other holder of the partition has shown exactly the same
-//! events of them. The others take the entry over from its clock.
+//! events of them. The others take the entry over from its clock. Each holder must also know a later
+//! actor, because until then it would accept a delayed write that its leader has lost
+//! (`write/tentative.rs`).
 //!
 //! The ordinary exchange of clocks usually shows that. But it takes many seconds to reach every
 //! partition and starts again after each restart. So a node asks at once about the partitions in
@@ -99,8 +101,9 @@ impl AntiEntropy {
         }
         let Some(owned) = cx.partitions.owned(pair.0) else { return };
         let is_agreed = |retirement: &Dot| {
+            let has_successor = theirs.has_successor_of(retirement.actor);
             let [ours, theirs] = [owned.clock(), theirs].map(|clock| clock.until(retirement.actor));
-            ours.includes(&theirs) && theirs.includes(&ours)
+            has_successor && ours.includes(&theirs) && theirs.includes(&ours)
         };
         let agreed = next_retirement(owned).filter(is_agreed);
         let peer = self.pairs.entry(pair).or_default();

@@ -24,6 +24,7 @@ use crate::causality::{Entry, NodeId, Object, Overwrite, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{SHARDS_MAX, TIMEOUT_MS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
 use crate::shard::calls::held::Waits;
 use crate::shard::calls::{Context, Fetch, Waiting, fetch};
 use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, Verdict, faults};
@@ -33,6 +34,7 @@ use crate::shard::replica::{
 use crate::shard::replication::dedup::{old_ids, outdated};
 use crate::shard::replication::holds;
 use crate::shard::replication::serve::{self, REPLICATED_BYTES_MAX};
+use crate::shard::replication::write::tentative;
 use crate::time::Hlc;
 
 /// Maximum lock requests per batch: one for each shard.
@@ -42,8 +44,9 @@ pub(crate) const HOLD_REQUESTS: usize = SHARDS_MAX as usize;
 #[derive(Debug, Default)]
 pub(crate) struct BatchLocks {
     parts: BTreeMap<u64, Part>,
-    /// The written keys of the runs that this node leads, which stay locked until their verdict.
-    runs: BTreeMap<u64, Vec<OpenKey>>,
+    /// The runs that this node leads, each with its put and the keys that stay locked until the
+    /// verdict.
+    runs: BTreeMap<u64, (Seq, Vec<OpenKey>)>,
 }
 
 /// Identifies one shard's part of a batch.
@@ -216,7 +219,7 @@ impl BatchLocks {
     /// Whether a batch holds keys of a partition, or is waiting for some.
     pub(crate) fn has_keys_of(&self, partition: PartitionId) -> bool {
         self.changes().any(|change| change.partition() == partition)
-            || self.runs.values().flatten().any(|open| open.partition == partition)
+            || self.runs.values().flat_map(|(_, keys)| keys).any(|open| open.partition == partition)
     }
 
     /// Whether a batch that this node leads has keys in `partition`, and so will mint dots there.
@@ -370,7 +373,8 @@ impl BatchLocks {
         }
     }
 
-    /// Writes this part, now that every shard holds its locks. If a transaction has locked one of
+    /// Writes this part, now that every shard holds its locks, and reports that once it is durable.
+    /// A run is reported earlier, so that its peers sync at the same time. If a transaction has locked one of
     /// its keys, the report answers the `Hold`, and `call` is acknowledged once the keys are free.
     pub(crate) fn on_apply(
         &mut self,
@@ -412,21 +416,24 @@ impl BatchLocks {
             records.extend(unchanged.map(Box::new));
         }
         let group = (parts > 1).then_some(Group { id: batch, parts });
-        let depends_on = cx.partitions.store(cx.table, records, group);
+        let previous_put = open.iter().map(|key| tentative::previous_put(cx, key.partition)).max();
+        let put = cx.partitions.store(cx.table, records, group);
         if open.is_empty() {
             cx.queues.unlock(tokens);
         } else {
-            self.runs.insert(batch, open);
+            self.runs.insert(batch, (put, open));
         }
+        let depends_on = previous_put.unwrap_or(put);
         if waits.is_empty() {
             cx.send_local(depends_on, Message::Applied { call, items });
         } else {
             cx.send_local(depends_on, Message::Applied { call: part.address.call, items });
-            holds::ack_later(cx, from, call, waits, depends_on, TIMEOUT_MS_MAX);
+            holds::ack_later(cx, from, call, waits, put, TIMEOUT_MS_MAX);
         }
     }
 
-    /// Releases the locks of an aborted batch, or of a run that has its verdict.
+    /// Releases the locks of an aborted batch, or of a run that has its verdict. Reports when the
+    /// run or its withdrawal is durable.
     pub(crate) fn on_release(
         &mut self,
         cx: &mut Context<'_>,
@@ -439,13 +446,13 @@ impl BatchLocks {
         }
         if let Some(part) = self.parts.remove(&batch) {
             cx.queues.unlock(part.tokens());
-        } else if let Some(keys) = self.runs.remove(&batch) {
+        } else if let Some((put, keys)) = self.runs.remove(&batch) {
             let mut tokens: Vec<Token> = keys.iter().map(|open| open.key.token).collect();
             tokens.dedup();
             cx.queues.unlock(tokens);
-            if let Some(put) = run::end(cx, keys, verdict) {
-                cx.send_local(put, Message::Applied { call: CallId(batch), items: Vec::new() });
-            }
+            let put = run::end(cx, keys, verdict).unwrap_or(put);
+            let put = if planted(Bug::ReplyBeforeLeaderSyncs) { Seq(0) } else { put };
+            cx.send_local(put, Message::Applied { call: CallId(batch), items: Vec::new() });
         }
     }
 

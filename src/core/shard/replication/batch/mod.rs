@@ -60,6 +60,10 @@ pub(crate) struct BatchOp {
     /// The parts that have met the lock of a transaction, less those that are free again. A part's
     /// two reports may come in either order.
     locked_parts: i8,
+    /// The parts that have yet to report as durable, after the verdict on a run.
+    unsynced_parts: usize,
+    /// The request index of the first replica. Answers from before a ring change lie below it.
+    first_replica_request: usize,
 }
 
 /// One shard's share of a batch.
@@ -116,12 +120,12 @@ enum Stage {
     Reading(PreReads),
     /// Locking: the shards up to `last` hold their locks or have been asked to.
     Locking { last: usize },
-    /// Writing: `left` shards have not yet reported their part durable.
+    /// Writing: `left` shards have not yet reported their part.
     Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
     /// Replicating: the other replicas have been sent their items.
     Replicating { replicas: Collector },
-    /// All peers have refused a run: `left` shards have yet to make its withdrawal durable.
-    Withdrawing { left: usize },
+    /// All peers have refused a run, and its withdrawal is not durable yet.
+    Withdrawing,
     /// A merge is durable, and its last acknowledgement waits for a transaction.
     Held,
 }
@@ -380,7 +384,17 @@ fn begin_locking(
     let id = cx.operations.open();
     let deadline = Deadline::after(cx.now.mono, left_ms);
     let stage = reads.map_or(Stage::Locking { last: 0 }, Stage::Reading);
-    let mut operation = BatchOp { id, goal, bytes, deadline, parts, stage, locked_parts: 0 };
+    let mut operation = BatchOp {
+        id,
+        goal,
+        bytes,
+        deadline,
+        parts,
+        stage,
+        locked_parts: 0,
+        unsynced_parts: 0,
+        first_replica_request: FIRST_REPLICA_REQUEST,
+    };
     operation.start(cx);
     cx.wait(id, Some(Box::new(operation)));
 }
@@ -404,6 +418,9 @@ impl Operation for BatchOp {
                 self.on_held(cx, by.request_index, refusal)
             }
             Event::Answer(by, Message::Applied { items, .. }) if cx.view.is_me(by.from) => {
+                if self.unsynced_parts > 0 {
+                    return self.on_part_synced(cx);
+                }
                 self.locked_parts += i8::from(by.request_index < HOLD_REQUESTS);
                 self.on_applied(cx, items)
             }
@@ -466,16 +483,12 @@ impl BatchOp {
         Some(self)
     }
 
-    /// Handles a shard's report that its part, and so the whole group, is durable.
+    /// Handles a shard's report that it has written its part (`BatchLocks::on_apply`).
     fn on_applied(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
         more: Vec<(PartitionId, ReplicaItem)>,
     ) -> Next<Self> {
-        if let Stage::Withdrawing { left } = &mut self.stage {
-            *left -= 1;
-            return if *left > 0 { Some(self) } else { self.refuse_finally(cx, Fault::KeyInUse) };
-        }
         let Stage::Applying { left, items } = &mut self.stage else { return Some(self) };
         items.extend(more);
         *left -= 1;
@@ -538,8 +551,10 @@ impl BatchOp {
             return Some(self);
         };
         // A repeated acknowledgement counts once.
-        let is_news = refusal.is_none() && writing.locked.remove(by.from)
-            || writing.locked.record(replicas, by.counted_from(FIRST_REPLICA_REQUEST), refusal);
+        let first = self.first_replica_request;
+        let is_news = by.request_index >= first
+            && (refusal.is_none() && writing.locked.remove(by.from)
+                || writing.locked.record(replicas, by.counted_from(first), refusal));
         if is_news { self.advance(cx) } else { Some(self) }
     }
 
@@ -564,6 +579,10 @@ impl BatchOp {
                 self.deadline = Deadline::NEVER;
                 Some(self)
             }
+            Stage::Replicating { .. } if self.unsynced_parts > 0 => {
+                self.answer_unknown(cx, "the coordinator has not yet made it durable");
+                None
+            }
             Stage::Replicating { ref replicas } => {
                 if !matches!(&self.goal, Goal::Write(write) if write.is_locked(cx.view, replicas)) {
                     return self.give_up(cx, &replicas.problems(cx.view));
@@ -571,7 +590,7 @@ impl BatchOp {
                 self.answer_unknown(cx, LockedReplicas::DETAIL);
                 None
             }
-            Stage::Withdrawing { .. } => {
+            Stage::Withdrawing => {
                 self.answer_unknown(cx, "the coordinator has not yet made its withdrawal durable");
                 None
             }
@@ -581,14 +600,14 @@ impl BatchOp {
 
     /// Sends a batch that is waiting for acknowledgements again, to the current replica sets.
     fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let (Goal::Write(writing), Stage::Replicating { .. }) = (&mut self.goal, &self.stage)
+        let (Goal::Write(writing), Stage::Replicating { replicas }) = (&mut self.goal, &self.stage)
         else {
             return Some(self);
         };
-        let (id, items) = (cx.operations.open(), std::mem::take(&mut writing.items));
-        self.id = id;
-        cx.start(id, self, |batch, cx| batch.replicate(cx, items));
-        None
+        // The shards know the batch by the id of its operation, so that must stay.
+        self.first_replica_request += replicas.len();
+        let items = std::mem::take(&mut writing.items);
+        self.replicate(cx, items)
     }
 
     /// Continues the pre-reads, if any, and starts locking when they are over.
@@ -697,9 +716,13 @@ impl BatchOp {
                     asked.push(call.node);
                 }
             }
+        } else if self.unsynced_parts > 0 {
+            // They get the run once it is durable here.
+            replicas.iter_mut().for_each(|call| call.state = CallState::Lost);
         }
         for (index, node) in replicas.waiting().filter(|(_, node)| !relayed.contains(node)) {
-            send_items(cx, (self.id, index), node, &items, left_ms, writing.run.is_some());
+            let call = cx.operations.call(self.id, self.first_replica_request + index);
+            send_items(cx, call, node, &items, left_ms, writing.run.is_some());
         }
         (writing.items, writing.locked) = (items, LockedReplicas::default());
         if let Some(me) = cx.view.me().filter(|_| self.locked_parts > 0) {
@@ -717,6 +740,8 @@ impl BatchOp {
         };
         if writing.run.is_some() {
             return self.await_verdict(cx);
+        } else if self.unsynced_parts > 0 {
+            return Some(self);
         }
         let origin = writing.origin?;
         let has_quorums = |has: fn(&Collector, NodeId) -> bool| {
@@ -746,7 +771,7 @@ impl BatchOp {
         Some(self)
     }
 
-    /// Reports an unknown outcome: the batch is durable here but on too few other replicas.
+    /// Reports an unknown outcome: the batch is written here but on too few other replicas.
     fn give_up(&mut self, cx: &mut Context<'_>, problems: &[String]) -> Next<Self> {
         let detail = format!(
             "the coordinator wrote the whole batch, but too few other replicas acknowledged it: {}",
@@ -784,10 +809,10 @@ impl Writing {
 /// Request indexes 0 to 63 are for `Hold`, the next 64 for `Apply`, and the rest for replicas.
 const FIRST_REPLICA_REQUEST: usize = 2 * HOLD_REQUESTS;
 
-/// Sends the replica with this index the items that it owns.
+/// Sends a replica the items that it owns.
 fn send_items(
     cx: &mut Context<'_>,
-    (id, index): (OperationId, usize),
+    call: CallId,
     node: NodeId,
     items: &[(PartitionId, ReplicaItem)],
     left_ms: u32,
@@ -795,7 +820,6 @@ fn send_items(
 ) {
     let owns = |id: PartitionId| cx.view.layout().is_some_and(|layout| layout.holds(node, id));
     let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
-    let call = cx.operations.call(id, FIRST_REPLICA_REQUEST + index);
     let partition = items.first().expect("a member owns a key of the batch").0;
     cx.send(
         Seq(0),

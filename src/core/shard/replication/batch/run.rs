@@ -108,6 +108,11 @@ pub(super) fn may_accept(
 /// Ends a shard's part of a run at its leader. Returns the put of a withdrawal.
 pub(super) fn end(cx: &mut Context<'_>, keys: Vec<OpenKey>, verdict: Verdict) -> Option<Seq> {
     for &OpenKey { ref key, partition, dot, .. } in &keys {
+        if verdict == Verdict::Accepted
+            && let Some(owned) = cx.partitions.owned_mut(partition)
+        {
+            owned.tentative.on_acknowledged(dot);
+        }
         if verdict == Verdict::Unknown {
             tentative::abandon(cx, partition, key.token, dot);
         } else {
@@ -125,8 +130,7 @@ pub(super) fn end(cx: &mut Context<'_>, keys: Vec<OpenKey>, verdict: Verdict) ->
 impl BatchOp {
     /// Goes on as an ordinary batch, withdraws the run, or waits for more answers.
     pub(super) fn await_verdict(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let (Goal::Write(writing), Stage::Replicating { replicas }) =
-            (&mut self.goal, &mut self.stage)
+        let (Goal::Write(writing), Stage::Replicating { replicas }) = (&self.goal, &self.stage)
         else {
             unreachable!("only a client's batch is spread");
         };
@@ -135,26 +139,12 @@ impl BatchOp {
             matches!(state, Some(CallState::Refused(Nack::Outranked(_))))
         };
         if replicas.answers().next().is_some() {
-            let left_ms = self.deadline.left_ms_ceil(cx.now.mono);
-            for (index, call) in replicas.iter_mut().enumerate() {
-                if matches!(call.state, CallState::Lost | CallState::Refused(Nack::Outranked(_))) {
-                    call.repeat(cx.now.mono);
-                    super::send_items(
-                        cx,
-                        (self.id, index),
-                        call.node,
-                        &writing.items,
-                        left_ms,
-                        false,
-                    );
-                }
-            }
             self.announce(cx, Verdict::Accepted);
-            self.advance(cx)
+            Some(self)
         } else if writing.run.iter().flatten().all(has_refused) {
             sometimes!("a run of SETs was withdrawn");
             self.announce(cx, Verdict::Refused);
-            self.stage = Stage::Withdrawing { left: self.parts.len() };
+            self.stage = Stage::Withdrawing;
             Some(self)
         } else if replicas.is_waiting() {
             Some(self)
@@ -164,12 +154,35 @@ impl BatchOp {
         }
     }
 
+    /// Handles a shard's report that its part of a run, or the withdrawal of that, is durable. An
+    /// accepted run then goes to the peers that lack it.
+    pub(super) fn on_part_synced(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        self.unsynced_parts -= 1;
+        if self.unsynced_parts > 0 {
+            return Some(self);
+        }
+        let (Goal::Write(writing), Stage::Replicating { replicas }) = (&self.goal, &mut self.stage)
+        else {
+            return self.refuse_finally(cx, Fault::KeyInUse);
+        };
+        let left_ms = self.deadline.left_ms_ceil(cx.now.mono);
+        for (index, call) in replicas.iter_mut().enumerate() {
+            if matches!(call.state, CallState::Lost | CallState::Refused(Nack::Outranked(_))) {
+                call.repeat(cx.now.mono);
+                let id = cx.operations.call(self.id, self.first_replica_request + index);
+                super::send_items(cx, id, call.node, &writing.items, left_ms, false);
+            }
+        }
+        self.advance(cx)
+    }
+
     /// Tells the shards the verdict, if this is a run that still has their keys.
     pub(super) fn announce(&mut self, cx: &mut Context<'_>, verdict: Verdict) {
         if let Goal::Write(writing) = &mut self.goal
             && writing.run.take().is_some()
         {
             let batch = self.batch(cx);
+            self.unsynced_parts = self.parts.len();
             for part in &self.parts {
                 cx.send_local(
                     Seq(0),

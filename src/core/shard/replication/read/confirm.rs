@@ -30,7 +30,7 @@ use crate::shard::replication::serve::{self, Local};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet};
 use crate::time::Mono;
 
-/// The most replicas of which any one, with the leader of a write, is part of every majority.
+/// The most replicas of which any two are a majority.
 const LOCAL_COPY_REPLICAS_MAX: usize = 3;
 
 /// The shared reads of one shard.
@@ -120,8 +120,8 @@ impl SharedReads {
                 Local::Answer(ReadAnswer::Object(object), depends_on) if !object.has_parts() => {
                     let shards =
                         self.shards.get(&node.tag()).copied().unwrap_or(cx.partitions.shards());
-                    read.instant = Some(instant)
-                        .filter(|_| is_accepted(cx, read.partition, read.key(), &object));
+                    read.instant =
+                        Some(instant).filter(|_| is_accepted(cx, read.partition, &object));
                     let rank = batches.len() + 1;
                     let (_, reads) = batches
                         .entry((node.tag(), read.partition.0 % shards))
@@ -268,13 +268,11 @@ fn has_all_keys(cx: &Context<'_>, replicas: usize) -> bool {
         && !cx.view.has_evicting_buckets()
 }
 
-/// Whether a local object cannot be a write that this replica has led and no other has accepted.
+/// Whether the winner of a local object is surely on a majority of three replicas.
 #[inline]
-fn is_accepted(cx: &Context<'_>, partition: PartitionId, key: &Key, object: &Object) -> bool {
-    cx.partitions.owned(partition).zip(cx.view.me()).is_some_and(|(owned, me)| {
-        let unsettled = || owned.dot_log.unsettled(key, &PartitionClock::new());
-        !owned.is_unconfirmed(me, object) || unsettled().is_some_and(|events| events.is_empty())
-    })
+fn is_accepted(cx: &Context<'_>, partition: PartitionId, object: &Object) -> bool {
+    let owned = cx.partitions.owned(partition);
+    owned.is_some_and(|owned| object.winner().is_none_or(|winner| owned.is_elsewhere(winner.dot)))
 }
 
 /// Answers a read of a first collect from this replica alone. Returns whether that was possible.
@@ -298,7 +296,7 @@ fn show_local_copy(
     else {
         return false;
     };
-    if !is_accepted(cx, partition, key, &object) {
+    if !is_accepted(cx, partition, &object) {
         return false;
     }
     sometimes!("a first collect took the local copy");

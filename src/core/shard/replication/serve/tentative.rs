@@ -18,7 +18,8 @@ pub(crate) fn objection(
 ) -> Option<Nack> {
     let (owned, token) = (cx.partitions.owned(partition)?, item.key.token);
     // Only an acceptance, here or at the other peer, lets the dot leave its leader.
-    if item.dots.iter().all(|&dot| owned.clock().contains(dot)) {
+    let clock = owned.clock();
+    if item.dots.iter().all(|&dot| clock.contains(dot) && !clock.is_retired(dot.actor)) {
         return None;
     }
     if !owned.may(Duty::ServeReads) || owned.doubt.is_total && owned.doubt.concerns(owned, None) {

@@ -270,6 +270,7 @@ fn store_and_replicate(
     let has_others = is_joint || place.replica_set.len() > 1;
     let wait = holds::wait_of_write(cx, partition, minted.effect.key())
         .filter(|_| Quorum::new(cx.view, consistency, &place.replica_set).awaits_intents());
+    let leaves_after = goal.is_tentative.then(|| tentative::previous_put(cx, partition));
     let (depends_on, item) =
         store(cx, minted.effect, records, stored_at, has_others || wait.is_some());
     let deadline = Deadline::after(cx.now.mono, left_ms);
@@ -277,8 +278,8 @@ fn store_and_replicate(
     let mut tentative = None;
     if let Some(mut item) = item {
         item.dots.extend(goal.replaces);
-        tentative =
-            goal.is_tentative.then(|| Tentative::open(cx, goal, item.key.token, written.dot));
+        let write = (item.key.token, written.dot);
+        tentative = leaves_after.map(|put| Tentative::open(cx, goal, write, put));
         items.reserve_exact(1);
         items.insert(0, item);
     }
@@ -519,6 +520,11 @@ impl WriteOp {
             }
             let has = |node| cx.view.is_me(node) || self.replicas.has_answered(node);
             let home = self.quorum(cx.view).count(has);
+            if home > 1
+                && let Some(owned) = cx.partitions.owned_mut(self.partition)
+            {
+                owned.tentative.on_acknowledged(self.written.dot);
+            }
             sometimes!("a sloppy write was acknowledged with the help of hints", hinted > 0);
             (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(hinted));
             if planted(Bug::SloppyCountedAsHome) {
@@ -527,7 +533,9 @@ impl WriteOp {
             key_events::announce(cx, self.depends_on, self.key_events);
             let reply = Reply::of_write(self.written, self.result);
             let late = Late::Unknown(self.request_id);
-            cx.answer_by(self.origin, self.depends_on, reply, self.replicas.deadline(), late);
+            let depends_on =
+                if planted(Bug::ReplyBeforeLeaderSyncs) { Seq(0) } else { self.depends_on };
+            cx.answer_by(self.origin, depends_on, reply, self.replicas.deadline(), late);
             return None;
         }
         let mut waiting = 0;

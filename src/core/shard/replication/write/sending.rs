@@ -1,8 +1,7 @@
 //! Sends a write to the other holders of its partition: directly within this site, and through a
 //! relay to each other one.
 //!
-//! Invariant: the messages leave only once the write is durable here, so every acknowledgement
-//! implies ours.
+//! Invariant: only a tentative write leaves before it is durable here (`tentative.rs`).
 
 use crate::api::Cause;
 use crate::causality::NodeId;

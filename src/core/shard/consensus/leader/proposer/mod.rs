@@ -1,6 +1,7 @@
 //! The Paxos proposer: wins a ballot, and then gets one entry after another decided.
 
 mod broadcast;
+mod own_vote;
 mod polls;
 mod room;
 mod term;
@@ -22,8 +23,9 @@ use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::protocol::consensus::{
     Ballot, Body, EntryId, FollowerProgress, Head, LogEntry, Phase, Survivor, VoterStatus, Window,
 };
-use crate::time::Mono;
+use crate::time::{Mono, earliest};
 pub(super) use broadcast::{Activity, Broadcaster};
+use own_vote::{OwnVote, Votes};
 pub(super) use term::{Member, Term};
 
 /// How long a commit notice waits for the next entry to carry it, in milliseconds.
@@ -40,6 +42,7 @@ pub(super) struct Proposer {
     stage: Stage,
     rollback: Rollback,
     broadcaster: Broadcaster,
+    pub(super) own_vote: OwnVote,
     /// Whether the votes for the newest entry stand in for its values
     /// (`replica/partition/doubt.rs`).
     pub(super) can_reply_before_followers_apply: bool,
@@ -67,6 +70,7 @@ impl Proposer {
             stage: Stage::Campaign(Campaign::default()),
             rollback: Rollback::Unknown,
             broadcaster: Broadcaster::new(env.now()),
+            own_vote: OwnVote::default(),
             can_reply_before_followers_apply: false,
         };
         proposer.begin_ballot(env, replica, false);
@@ -102,10 +106,15 @@ impl Proposer {
     }
 
     /// Measures how long a replica took for its first answer to broadcast number `serial`.
-    pub(super) fn time_answer(&self, cx: &mut Context<'_>, from: NodeId, serial: u64) {
-        if serial > self.term.member(from).answered
-            && let Some(sent) = self.broadcaster.sent_at(serial)
-        {
+    pub(super) fn time_answer(&mut self, cx: &mut Context<'_>, from: NodeId, serial: u64) {
+        let is_own = cx.view.is_me(from);
+        if serial <= self.term.member(from).answered || is_own && self.own_vote.was_delayed() {
+            return;
+        }
+        if !is_own {
+            self.own_vote.on_answer(cx);
+        }
+        if let Some(sent) = self.broadcaster.sent_at(serial) {
             cx.time_answer(Work::Vote, from, sent);
         }
     }
@@ -232,14 +241,25 @@ impl Proposer {
         }
     }
 
-    /// Votes for an offered entry. Like any other vote, this one counts once it is durable.
+    /// Votes for an offered entry. Like any other vote, this one counts once it is durable. It
+    /// `may_wait` if nothing but the decision needs it.
     pub(super) fn cast_deciding_vote(
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
         entry: Arc<LogEntry>,
+        may_wait: bool,
     ) {
         sometimes!("a log entry was decided in one round");
+        // Otherwise the first guarded offer would wait for an fsync of this note (`guard.rs`).
+        let has_note = replica.acceptor.has_guards();
+        replica.acceptor.expect_guard(env);
+        let may_wait = may_wait && has_note && self.can_reply_before_followers_apply;
+        let basis_put = may_wait.then(|| self.own_vote.basis_put(env));
+        let votes = match self.term.voters_for(&entry).count() {
+            1 => Votes::One(self.broadcaster.sent_at(self.broadcaster.serial)),
+            _ => Votes::Both,
+        };
         let (index, actor) = (entry.head.id.index, entry.head.last.actor);
         let kept = Arc::new(entry.without_values());
         replica.acceptor.decide(env, (self.term.ballot, Arc::clone(&entry)), kept, false);
@@ -257,7 +277,7 @@ impl Proposer {
         if planted(Bug::ReplyBeforeLeaderVotes) {
             return self.term.on_progress(env.me, env.now(), &progress, None);
         }
-        env.send_durably(env.me, Body::Progress(progress));
+        self.own_vote.report(env, Body::Progress(progress), votes, basis_put);
     }
 
     /// Decides a lone replica's entry after `parent`. Returns whether the whole entry is applied.
@@ -291,6 +311,7 @@ impl Proposer {
         round: &RoundState,
         activity: Activity,
     ) {
+        self.own_vote.advance(env, self.phase() == Some(Phase::Proposed));
         if env.quorums.target.is_some() && self.term.complete_handover(env) {
             self.broadcast_by(env.now());
         }
@@ -322,7 +343,8 @@ impl Proposer {
     }
 
     pub(super) fn deadline(&self, has_primary: bool) -> Option<Mono> {
-        self.broadcaster.deadline(has_primary && self.phase().is_some())
+        let broadcast = self.broadcaster.deadline(has_primary && self.phase().is_some());
+        earliest([broadcast, self.own_vote.sync_due])
     }
 
     /// How much longer than usual load lets the entry in flight take, in milliseconds.
