@@ -354,10 +354,10 @@ bugs! {
     OutrankedWriteAccepted = "outranked-write-accepted",
     /// The leader of a tentative write shows it before a peer has accepted it. K1.
     TentativeWriteShown = "tentative-write-shown",
-    /// A tentative write is acknowledged before its leader has it on disk. O1.
+    /// A SET is acknowledged before its leader has it on disk. O1.
     ReplyBeforeLeaderSyncs = "reply-before-leader-syncs",
-    /// A tentative write leaves its leader before the earlier ones are durable there. O1.
-    TentativeWriteOvertakes = "tentative-write-overtakes",
+    /// A SET leaves its leader before the earlier ones of its partition are durable there. O1.
+    EarlyWriteOvertakes = "early-write-overtakes",
     /// A peer accepts pipelined SETs although one of them loses there, or its key is locked. SS1.
     RunAcceptedUnchecked = "run-accepted-unchecked",
     /// The health of a node ignores that a bucket is paused. HC1.

@@ -1,5 +1,5 @@
 //! Durability oracle. O1: no output leaves a node before the put that it depends on is durable, and
-//! an acknowledged write is on as many disks as its reply says. A tentative write depends only on
+//! an acknowledged write is on as many disks as its reply says. An early write depends only on
 //! the puts before it. W3: no wrong value is sent.
 //!
 //! Durability is read from the simulated disks. The sequence numbers by which nodes hold back
@@ -39,7 +39,10 @@ pub(crate) fn check_statement(
     match statement {
         Statement::Knows { partition, key, dots, object, holds } => {
             let actor = if *holds { None } else { hosts[place].actor() };
-            let is_judged = |dot: Dot| *holds || Some(dot.actor) == actor;
+            // A read may repair others with an early write that a peer's disk has returned.
+            let is_on_a_disk =
+                |dot| (0..hosts.len()).any(|at| truth.has_stored(at, (*partition, dot)));
+            let is_judged = |dot: Dot| *holds || Some(dot.actor) == actor && !is_on_a_disk(dot);
             let dots = dots.iter().copied().chain(object.dots());
             let told: Vec<Dot> = dots.filter(|&dot| is_judged(dot)).collect();
             check_known(truth, (place, *partition, key), &told);

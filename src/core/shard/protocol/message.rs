@@ -313,8 +313,8 @@ pub enum Message {
         /// Whether the items were merged from all other replicas, so that they may replace a
         /// corrupt record at the receiver. New writes never may.
         repair: bool,
-        /// Whether the receiver refuses the only item unless its value wins there.
-        is_tentative: bool,
+        /// How far the write has come at the sender.
+        standing: Standing,
         /// The reason for the message, which EXPLAIN reports as the version's origin.
         cause: Cause,
     },
@@ -389,6 +389,17 @@ pub enum Message {
         /// The message. On the wire it is a frame of its own kind with the epoch in the header.
         message: Box<Self>,
     },
+}
+
+/// How far a write has come at its sender (`replication/write/early.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// The sender's own events in it are durable.
+    Durable,
+    /// The sender leads the only item, and may still lose it.
+    Unsynced,
+    /// Likewise, and the receiver refuses the item unless its value wins there.
+    Tentative,
 }
 
 /// One key in a `Replicate` message.
@@ -594,7 +605,7 @@ impl Message {
             left_ms,
             items,
             repair: false,
-            is_tentative: false,
+            standing: Standing::Durable,
             cause,
         }
     }

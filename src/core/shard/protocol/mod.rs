@@ -39,8 +39,8 @@ pub(crate) use io::Origin;
 pub use io::{Counters, Input, Late, Output, Recovered, ShardId, Ticket};
 pub use message::Message;
 pub(crate) use message::{
-    CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, ReplicaItem, Route, Verdict, Witness,
-    bytes_of,
+    CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, ReplicaItem, Route, Standing,
+    Verdict, Witness, bytes_of,
 };
 pub(crate) use relay::{Payload, Relay};
 pub use stamp::Stamp;

@@ -159,6 +159,11 @@ impl Step {
         !matches!(self.action, Action::DeleteFlushed { reads_values: false, .. })
     }
 
+    /// Whether the step is a first attempt's read that only reserves its keys and gets a permit.
+    pub(crate) fn only_reserves(&self) -> bool {
+        self.id.number == 0 && matches!(self.action, Action::Read { wanted: Wanted::Nothing, .. })
+    }
+
     /// Whether the step places an intent that neither checks nor changes its keys.
     pub(crate) fn only_locks(&self) -> bool {
         matches!(&self.action, Action::Prepare { part, .. }

@@ -11,7 +11,7 @@ use crate::causality::{Actor, Object, VersionVector, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::limits::PARKED_INPUTS_MAX;
 use crate::shard::dispatch::{Shard, ShardConfig};
-use crate::shard::protocol::{CallId, Input, Message, Output, ReplicaItem, Ticket};
+use crate::shard::protocol::{CallId, Input, Message, Output, ReplicaItem, Standing, Ticket};
 use crate::shard::replica::{Lookup, Table};
 use crate::time::{Mono, Now};
 
@@ -216,7 +216,7 @@ fn a_repair_older_than_the_lost_record_does_not_replace_it() {
         left_ms: 1_000,
         items,
         repair: true,
-        is_tentative: false,
+        standing: Standing::Durable,
         cause: Cause::ReadRepair,
     };
     world.step(0, 0, Input::Peer { from: node_id(1), message });

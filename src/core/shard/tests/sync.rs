@@ -10,7 +10,7 @@ use crate::api::{Cause, Compared, Consistency, Fate, Holding, Op, Reply, Request
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
 use crate::cluster::{RollbackStatus, View};
 use crate::hash::{Key, PartitionId, Token};
-use crate::shard::protocol::{CallId, Input, Message, Output, PageOf, ReplicaItem};
+use crate::shard::protocol::{CallId, Input, Message, Output, PageOf, ReplicaItem, Standing};
 use crate::shard::replication::anti_entropy::SyncConfig;
 use crate::shard::replication::full_page;
 use crate::time::{Hlc, SKEW_MS_MAX};
@@ -204,7 +204,7 @@ fn a_write_from_before_a_data_loss_removes_a_value_on_all_replicas() {
         left_ms: 1_000,
         items: vec![ReplicaItem { key: key.clone(), object, dots, stamp: None }],
         repair: false,
-        is_tentative: false,
+        standing: Standing::Durable,
         cause: Cause::Write,
     };
     world.restart_rebuilding(0);
@@ -272,7 +272,7 @@ fn world_with_a_late_message(mut world: World) -> (World, Key, Message) {
         left_ms: 1_000,
         items: vec![ReplicaItem { key: late.clone(), object, dots, stamp }],
         repair: false,
-        is_tentative: false,
+        standing: Standing::Durable,
         cause: Cause::Write,
     };
     world.call(0, delete(late));
@@ -495,7 +495,7 @@ fn a_permanently_lost_event_does_not_keep_tombstones_of_other_keys() {
             left_ms: 1_000,
             items,
             repair: false,
-            is_tentative: false,
+            standing: Standing::Durable,
             cause: Cause::Write,
         };
         world.replicates.insert((from, CallId(0)), Vec::new());
@@ -802,7 +802,7 @@ fn a_start_adopts_no_timestamp_that_was_far_ahead() {
         left_ms: 1_000,
         items: vec![item],
         repair: false,
-        is_tentative: false,
+        standing: Standing::Durable,
         cause: Cause::Write,
     };
     world.replicates.insert((from, CallId(0)), Vec::new());

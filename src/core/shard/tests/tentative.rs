@@ -5,7 +5,7 @@ use std::fmt::Display;
 use super::harness::world::{Faults, World, get, node_id, put};
 use crate::api::{BatchKind, Cause, Item, Op, Outcome, Reply, Request, RequestId, WriteContext};
 use crate::hash::Key;
-use crate::shard::protocol::{Input, Message};
+use crate::shard::protocol::{Input, Message, Standing};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -86,7 +86,10 @@ fn an_uncontended_set_sends_one_message_to_each_peer_and_reads_nothing() {
     let count = |is: fn(&Message) -> bool| {
         world.withheld.iter().flatten().filter(|it| is(it.2.unfenced().1)).count()
     };
-    assert_eq!(count(|it| matches!(it, Message::Replicate { is_tentative: true, .. })), 2);
+    assert_eq!(
+        count(|it| matches!(it, Message::Replicate { standing: Standing::Tentative, .. })),
+        2
+    );
     assert_eq!(count(|it| matches!(it, Message::Read { .. })), 0);
     deliver(&mut world, |from, to, _| from + to == 1);
     assert!(world.replies[&ticket].has_written());

@@ -18,7 +18,7 @@ use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock, Versio
 use crate::cluster::{Ballot, ClusterId, Hello, Layout, Role, node_id};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::message::{
-    CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Verdict, Witness,
+    CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Standing, Verdict, Witness,
 };
 use crate::shard::{Message, Stamp};
 use crate::time::Hlc;
@@ -314,8 +314,9 @@ impl Draw {
             1 => {
                 let (items, repair) = (self.list(Self::item), self.flag());
                 let cause = self.cause();
-                let is_tentative = self.below(2) == 0;
-                Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause }
+                let all = [Standing::Durable, Standing::Unsynced, Standing::Tentative];
+                let standing = all[self.below(3)];
+                Message::Replicate { call, partition, left_ms, items, repair, standing, cause }
             }
             2 => {
                 let items = self.list(Self::placed_item);
@@ -591,7 +592,7 @@ fn payloads_are_slices_of_the_frame() {
         left_ms: 1,
         items,
         repair: false,
-        is_tentative: false,
+        standing: Standing::Durable,
         cause: Cause::Write,
     };
     let mut bytes = encoded(&Frame::Shard(message));

@@ -33,7 +33,7 @@ use crate::api::{
 };
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::shard::message::{CallId, Nack, ReadAnswer, ReplicaItem};
+use crate::shard::message::{CallId, Nack, ReadAnswer, ReplicaItem, Standing};
 use crate::shard::{Message, ShardId, Stamp};
 use crate::time::Hlc;
 
@@ -90,10 +90,15 @@ pub(super) fn put(message: &Message, out: &mut BytesMut) -> bool {
             start(kind::FORWARD_REPLY, *call, 0, out);
             put_reply(out, reply);
         }
-        Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause } => {
+        Message::Replicate { call, partition, left_ms, items, repair, standing, cause } => {
             start(kind::REPLICATE, *call, *left_ms, out);
             out.put_u16_le(partition.0);
-            out.put_u8(u8::from(*repair) | cause.code() << 1 | u8::from(*is_tentative) << 7);
+            let standing = match standing {
+                Standing::Durable => 0,
+                Standing::Unsynced => 1,
+                Standing::Tentative => 2,
+            };
+            out.put_u8(u8::from(*repair) | cause.code() << 1 | standing << 6);
             put_list(out, items, put_item);
         }
         Message::ReplicateBatch { call, partition, left_ms, items, is_tentative } => {
@@ -148,10 +153,11 @@ pub(super) fn take(header: Header, reader: &mut Reader) -> Option<Message> {
         kind::REPLICATE => {
             let partition = take_partition(reader)?;
             let reason = reader.u8()?;
-            let (repair, cause) = (reason & 1 != 0, Cause::of(reason >> 1 & 0x3f));
-            let is_tentative = reason >> 7 != 0;
+            let (repair, cause) = (reason & 1 != 0, Cause::of(reason >> 1 & 0x1f));
+            let standings = [Standing::Durable, Standing::Unsynced, Standing::Tentative];
+            let standing = *standings.get(usize::from(reason >> 6))?;
             let items = reader.list(take_item)?;
-            Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause }
+            Message::Replicate { call, partition, left_ms, items, repair, standing, cause }
         }
         kind::REPLICATE_BATCH => {
             let (is_tentative, partition) = (reader.flag()?, take_partition(reader)?);

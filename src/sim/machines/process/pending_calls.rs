@@ -8,7 +8,7 @@ use peerage_core::causality::{Dot, NodeId, Object, PartitionClock};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::Message;
 use peerage_core::shard::message::{
-    CallId, Nack, Payload, ReadAnswer, Relay, ReplicaItem, RingMessage,
+    CallId, Nack, Payload, ReadAnswer, Relay, ReplicaItem, RingMessage, Standing,
 };
 
 /// Maximum number of tracked requests; beyond it, unanswered ones are evicted.
@@ -38,10 +38,10 @@ pub(crate) enum Statement {
         dots: Vec<Dot>,
         object: Object,
         /// Whether the sender claims to store all of this itself. Otherwise it may be relaying
-        /// another node's data, and only its own events must be on its disk.
+        /// another node's data, and only its own events must be on some disk.
         holds: bool,
     },
-    /// The sender asks for a verdict on new writes. Those need not be durable yet, but its earlier
+    /// The sender leads these early writes. Those need not be durable yet, but its earlier
     /// events of their partitions must be.
     Proposes(Vec<(PartitionId, ReplicaItem)>),
     /// These events are durable on the sender.
@@ -136,7 +136,9 @@ impl PendingCalls {
     #[expect(clippy::too_many_lines, reason = "it is one table")]
     pub(crate) fn statements(&mut self, to: NodeId, message: Message) -> Vec<Statement> {
         match message {
-            Message::Replicate { partition, items, is_tentative: true, .. } => {
+            Message::Replicate { partition, items, standing, .. }
+                if standing != Standing::Durable =>
+            {
                 vec![Statement::Proposes(items.into_iter().map(|it| (partition, it)).collect())]
             }
             Message::ReplicateBatch { items, is_tentative: true, .. } => {

@@ -381,9 +381,9 @@ impl StepRun<'_, '_, '_, '_> {
         if step.keys.iter().any(|key| self.corrupt.contains(key)) {
             return Err(Fault::Damaged { damaged: 1 });
         }
-        let only_locks = step.only_locks();
+        let ignores_all = step.only_locks() || step.only_reserves();
         for key in &step.keys {
-            let is_ignored = only_locks || self.intents.pinned(step.id, key).is_some();
+            let is_ignored = ignores_all || self.intents.pinned(step.id, key).is_some();
             if !is_ignored || !step.watched.is_empty() {
                 self.seen.insert(key.clone(), ());
             }
@@ -519,7 +519,8 @@ pub(crate) fn needs_no_majority(
                 && matches!(job.copies, Copies::Any(..=1))
                 && step.watched.is_empty()
                 && step.request.is_none_or(|name| !name.is_retry && !name.id.is_given())
-                && step.keys.iter().all(|key| objects[key].entries.iter().all(is_decided))
+                && (step.only_reserves()
+                    || step.keys.iter().all(|key| objects[key].entries.iter().all(is_decided)))
         }
         Action::Resolve(Resolution::Abort | Resolution::Retry) => {
             intents.permits.has(step.id) && intents.position(step.id).is_none()

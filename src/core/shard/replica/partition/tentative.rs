@@ -62,7 +62,7 @@ impl TentativeWrites {
 
 impl Partition {
     /// Whether a version is known to be on another replica too. That is not implied by coming from
-    /// there, because the leader of a tentative write may lose it in a crash.
+    /// there, because the leader of an early write may lose it in a crash.
     #[inline]
     pub(crate) fn is_elsewhere(&self, dot: Dot) -> bool {
         let (first, count) = self.tentative.acknowledged;

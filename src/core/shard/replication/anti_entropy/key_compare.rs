@@ -38,7 +38,7 @@ use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responde
 use crate::shard::protocol::listing::{AbridgedKey, Body, Listing};
 use crate::shard::protocol::message::listed_bytes;
 use crate::shard::protocol::{
-    ACCEPTOR_BUCKET, Message, Nack, PageOf, ReadAnswer, ReplicaItem, Seq, UNDO_BUCKET,
+    ACCEPTOR_BUCKET, Message, Nack, PageOf, ReadAnswer, ReplicaItem, Seq, Standing, UNDO_BUCKET,
 };
 use crate::shard::replica::{Duty, Partition};
 use crate::shard::replication::ring::transfer;
@@ -685,7 +685,7 @@ impl KeyCompareOp {
             left_ms: TIMEOUT_MS,
             items: vec![ReplicaItem { key, object, dots, stamp: None }],
             repair: self.has_all_replicas && may_replace,
-            is_tentative: false,
+            standing: Standing::Durable,
             cause: Cause::Comparison,
         };
         cx.send_local(Seq(0), message);

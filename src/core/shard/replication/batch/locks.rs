@@ -34,7 +34,7 @@ use crate::shard::replica::{
 use crate::shard::replication::dedup::{old_ids, outdated};
 use crate::shard::replication::holds;
 use crate::shard::replication::serve::{self, REPLICATED_BYTES_MAX};
-use crate::shard::replication::write::tentative;
+use crate::shard::replication::write::early;
 use crate::time::Hlc;
 
 /// Maximum lock requests per batch: one for each shard.
@@ -416,7 +416,7 @@ impl BatchLocks {
             records.extend(unchanged.map(Box::new));
         }
         let group = (parts > 1).then_some(Group { id: batch, parts });
-        let previous_put = open.iter().map(|key| tentative::previous_put(cx, key.partition)).max();
+        let previous_put = open.iter().map(|key| early::previous_put(cx, key.partition)).max();
         let put = cx.partitions.store(cx.table, records, group);
         if open.is_empty() {
             cx.queues.unlock(tokens);

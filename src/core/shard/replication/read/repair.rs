@@ -6,7 +6,7 @@ use crate::causality::Object;
 use crate::marks::sometimes;
 use crate::shard::calls::collector::CallState::Answered;
 use crate::shard::calls::{Context, Next, Patience, order};
-use crate::shard::protocol::{Message, ReadAnswer, ReplicaItem};
+use crate::shard::protocol::{Message, ReadAnswer, ReplicaItem, Standing};
 use crate::shard::view::ShardView;
 
 impl ReadOp {
@@ -140,7 +140,7 @@ impl ReadOp {
             left_ms: self.replicas.left_ms(cx.now.mono),
             items: vec![item],
             repair: self.has_all_replicas(),
-            is_tentative: false,
+            standing: Standing::Durable,
             cause: Cause::ReadRepair,
         };
         cx.send(self.depends_on, self.replicas[request_index].node, message);

@@ -12,6 +12,7 @@ pub(crate) mod tentative;
 use sha2::{Digest, Sha256};
 
 use super::dedup::{old_ids, outdated};
+use super::write::early;
 use super::{anti_entropy, batch, holds, undo};
 use crate::api::convergent::runs::has_runs;
 use crate::api::{CHUNK_BUCKET, Cause};
@@ -22,7 +23,9 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::loader::fetch_outline;
 use crate::shard::calls::{Context, Fetch, Queue, Waiting, fetch};
-use crate::shard::protocol::{Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq, Witness};
+use crate::shard::protocol::{
+    Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq, Standing, Witness,
+};
 use crate::shard::replica::partition::undo::has_head;
 use crate::shard::replica::{Condition, Duty, Partition, Record, Records, Table, is_in_index};
 
@@ -64,11 +67,11 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
 }
 
 fn merge(cx: &mut Context<'_>, from: NodeId, message: Message) {
-    let Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause } =
-        message
+    let Message::Replicate { call, partition, left_ms, items, repair, standing, cause } = message
     else {
         unreachable!("the caller matched a Replicate");
     };
+    let is_tentative = standing == Standing::Tentative;
     let refuse = |cx: &mut Context<'_>, items: &[ReplicaItem], why| {
         if is_tentative {
             tentative::remember_refusal(cx, partition, items);
@@ -80,6 +83,9 @@ fn merge(cx: &mut Context<'_>, from: NodeId, message: Message) {
             return cx.ack(Seq(0), from, call, None);
         }
         return refuse(cx, &items, why);
+    }
+    if standing == Standing::Unsynced && !early::may_accept(cx, partition, &items) {
+        return refuse(cx, &items, early::REFUSAL);
     }
     let repairs_lost = repair.then_some(from);
     let (stored, depends_on) = match stored_objects(cx, partition, &items, repairs_lost) {
@@ -96,7 +102,7 @@ fn merge(cx: &mut Context<'_>, from: NodeId, message: Message) {
         Stored::Blocked(index) => {
             let token = items[index].key.token;
             let message =
-                Message::Replicate { call, partition, left_ms, items, repair, is_tentative, cause };
+                Message::Replicate { call, partition, left_ms, items, repair, standing, cause };
             return repairs::park(cx, token, from, message);
         }
         Stored::Corrupt => return refuse(cx, &items, Nack::CorruptRecord),

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use super::inquiry::Inquiry;
 use super::pre_read::{Asked, begin_pre_read};
 use super::{
-    Admission, Goal, Versions, convergent, decode, local_delete, missing_write, parts, pre_read,
-    set_expiry,
+    Admission, Goal, Versions, convergent, decode, early, local_delete, missing_write, parts,
+    pre_read, set_expiry,
 };
 use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
@@ -30,7 +30,7 @@ use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Fetch, fetch, log_requests};
-use crate::shard::protocol::{Nack, Origin, Seq, Stamp, overloaded};
+use crate::shard::protocol::{Nack, Origin, Seq, Stamp, Standing, overloaded};
 use crate::shard::replica::{
     Condition, Duty, Partition, Seen, Table, Write, WriteIdentity, identity,
 };
@@ -334,8 +334,12 @@ fn prepare(
         None => cx.new_request_id(),
     };
     let mut goal = Goal::new(&admitted, request, request_id);
-    goal.is_tentative = admitted.inquiry == Inquiry::Tentative && !has_read;
-    let Admitted { seen, identity, done, keeps_losers, .. } = admitted;
+    let Admitted { place, seen, identity, done, keeps_losers, inquiry, .. } = admitted;
+    if inquiry == Inquiry::Tentative && !has_read {
+        goal.standing = Standing::Tentative;
+    } else if !keeps_losers && early::is_possible(cx, place.partition, request) {
+        goal.standing = Standing::Unsynced;
+    }
     let (key, value) = take_parts(&mut request.op);
     let (mut hlc, expiry) = (asked_at.unwrap_or_else(|| cx.timestamp()), request.op.expiry());
     let overwrite =

@@ -10,6 +10,7 @@
 
 pub(crate) mod absent;
 pub(crate) mod convergent;
+pub(crate) mod early;
 pub(crate) mod forward;
 pub(crate) mod inquiry;
 pub(crate) mod lead;
@@ -42,7 +43,9 @@ use crate::shard::calls::{
     Call, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder, Waiting,
     Work, order,
 };
-use crate::shard::protocol::{Late, Message, Nack, Origin, ReplicaItem, Ticket, byte, unavailable};
+use crate::shard::protocol::{
+    Late, Message, Nack, Origin, ReplicaItem, Standing, Ticket, byte, unavailable,
+};
 use crate::shard::replica::{Condition, Minted, Records, Write, WriteEffect};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::time::Mono;
@@ -67,6 +70,8 @@ pub(crate) struct WriteOp {
     /// The items that the replicas merge. They are kept for replicas that a ring change may add.
     items: Vec<ReplicaItem>,
     depends_on: Seq,
+    /// For an early write, the put after which it leaves.
+    leaves_after: Option<Seq>,
     written: Written,
     /// What the reply to a convergent write says besides.
     result: Option<WriteResult>,
@@ -97,7 +102,8 @@ pub(crate) struct Goal {
     pub(crate) previous: bool,
     /// Whether the reply includes the context token.
     context: bool,
-    is_tentative: bool,
+    /// How the write is first sent.
+    standing: Standing,
     /// The dot under which all peers have refused the write. They learn of it with the new one.
     replaces: Option<Dot>,
 }
@@ -117,7 +123,7 @@ impl Goal {
             left_ms,
             previous,
             context,
-            is_tentative: false,
+            standing: Standing::Durable,
             replaces: None,
         }
     }
@@ -270,7 +276,8 @@ fn store_and_replicate(
     let has_others = is_joint || place.replica_set.len() > 1;
     let wait = holds::wait_of_write(cx, partition, minted.effect.key())
         .filter(|_| Quorum::new(cx.view, consistency, &place.replica_set).awaits_intents());
-    let leaves_after = goal.is_tentative.then(|| tentative::previous_put(cx, partition));
+    let is_early = goal.standing != Standing::Durable && !minted.is_repeated;
+    let leaves_after = is_early.then(|| early::previous_put(cx, partition));
     let (depends_on, item) =
         store(cx, minted.effect, records, stored_at, has_others || wait.is_some());
     let deadline = Deadline::after(cx.now.mono, left_ms);
@@ -278,8 +285,7 @@ fn store_and_replicate(
     let mut tentative = None;
     if let Some(mut item) = item {
         item.dots.extend(goal.replaces);
-        let write = (item.key.token, written.dot);
-        tentative = leaves_after.map(|put| Tentative::open(cx, goal, write, put));
+        tentative = Tentative::open(cx, goal, item.key.token, written.dot);
         items.reserve_exact(1);
         items.insert(0, item);
     }
@@ -301,6 +307,7 @@ fn store_and_replicate(
         consistency,
         items,
         depends_on,
+        leaves_after,
         written,
         result,
         replicas: other_holders(cx, partition, deadline),
@@ -376,6 +383,10 @@ impl WriteOp {
         }
         if self.tentative.is_some() {
             return self.ask_peers(cx);
+        } else if self.leaves_after.is_some() {
+            self.send_early(cx, Standing::Unsynced);
+            self.leaves_after = None;
+            return self.advance(cx);
         }
         let awaits_relays = cx.view.has_sites() && !self.consistency.is_local();
         self.sending(cx.now.mono).replicate(cx, awaits_relays);
@@ -388,6 +399,11 @@ impl WriteOp {
         self.fallbacks = may_fall_back.then(|| Box::new(Fallbacks::new(cx, &self.replicas)));
         // Do not wait for unreachable replicas if a fallback node can take their place.
         if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) }
+    }
+
+    fn send_early(&self, cx: &mut Context<'_>, standing: Standing) {
+        let depends_on = self.leaves_after.unwrap_or(self.depends_on);
+        Sending { depends_on, ..self.sending(cx.now.mono) }.ask(cx, standing);
     }
 
     fn sending(&self, now: Mono) -> Sending<'_> {
@@ -440,6 +456,10 @@ impl WriteOp {
     ) -> Next<Self> {
         if refusal.is_none() && self.locked.remove(by.from) {
             return self.advance(cx);
+        }
+        if matches!(refusal, Some(Nack::Outranked(_))) && self.tentative.is_none() {
+            self.sending(cx.now.mono).send_directly(cx, |node| node == by.from);
+            return Some(self);
         }
         if by.request_index >= self.replicas.len()
             && let Some(fallbacks) = &mut self.fallbacks
@@ -525,6 +545,8 @@ impl WriteOp {
             {
                 owned.tentative.on_acknowledged(self.written.dot);
             }
+            let is_synced = self.depends_on <= cx.loopback.durable();
+            sometimes!("a peer had a SET on disk before its leader", home > 1 && !is_synced);
             sometimes!("a sloppy write was acknowledged with the help of hints", hinted > 0);
             (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(hinted));
             if planted(Bug::SloppyCountedAsHome) {

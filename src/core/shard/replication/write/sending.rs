@@ -1,13 +1,13 @@
 //! Sends a write to the other holders of its partition: directly within this site, and through a
 //! relay to each other one.
 //!
-//! Invariant: only a tentative write leaves before it is durable here (`tentative.rs`).
+//! Invariant: only an early write leaves before it is durable here (`early.rs`).
 
 use crate::api::Cause;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::shard::calls::{Collector, Context, OperationId};
-use crate::shard::protocol::{Message, Payload, Relay, ReplicaItem, Seq};
+use crate::shard::protocol::{Message, Payload, Relay, ReplicaItem, Seq, Standing};
 use crate::shard::replication::relay;
 
 /// A write on its way to the holders that do not have it.
@@ -38,8 +38,8 @@ impl Sending<'_> {
         relay::send_to_sites(&relay, cx, self.depends_on);
     }
 
-    /// Sends the write tentatively to all of these holders.
-    pub(super) fn ask(self, cx: &mut Context<'_>) {
+    /// Sends an early write to all of these holders.
+    pub(super) fn ask(self, cx: &mut Context<'_>, standing: Standing) {
         let Self { id, partition, left_ms, .. } = self;
         self.replicas.send(cx, (id, 0), self.depends_on, |call| Message::Replicate {
             call,
@@ -47,7 +47,7 @@ impl Sending<'_> {
             left_ms,
             items: self.items.to_vec(),
             repair: false,
-            is_tentative: true,
+            standing,
             cause: Cause::Write,
         });
     }

@@ -15,34 +15,21 @@
 //! 5. After a timeout or a restart, the leader reports the value as *unconfirmed*. A read that had
 //!    to write it back reads again, because its other answers may be older than the write.
 //!
-//! # All replicas sync at once
-//!
-//! The peers get the write during the leader's own fsync, and the reply waits for that fsync too.
-//! So a leader that crashes may lose a write that a peer has. Its outcome is unknown, and it
-//! spreads like any other write that has reached one replica. Three rules keep that harmless:
-//!
-//! * The write leaves only once the partition's earlier puts are durable. So no peer has a dot
-//!   after one that nobody has, or a context that covers such a dot.
-//! * A peer refuses it once it knows a later actor of that node, because the write's actor may be
-//!   retired without its dot (`anti_entropy/retirement.rs`).
-//! * A peer does not assume that its leader has the write (`read/confirm.rs`).
-//!
-//! # Hot keys
+//! The peers get the value during the leader's own fsync (`early.rs`).
 //!
 //! While a reader waits for a key, and for a while after a refusal, writes read a majority first
 //! instead (`inquiry.rs`). So a hot key starves nobody.
 
 use smallvec::SmallVec;
 
-use super::{Goal, Sending, WriteOp, lead};
+use super::{Goal, WriteOp, lead};
 use crate::api::{Expiry, Fault};
 use crate::causality::{Dot, NodeId};
 use crate::hash::{PartitionId, Token};
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
 use crate::shard::calls::{CallState, Context, Next, Suspended, Waiting, order};
-use crate::shard::protocol::{Nack, Seq};
-use crate::shard::replica::{Duty, Partition, Write};
+use crate::shard::protocol::{Nack, Standing};
+use crate::shard::replica::{Duty, Write};
 use crate::shard::view::KeyPlacement;
 use crate::time::Hlc;
 
@@ -57,8 +44,6 @@ pub(super) struct Tentative {
     goal: Goal,
     /// The peers that have been sent the write, and so may store it.
     asked: SmallVec<[NodeId; 2]>,
-    /// The put that must be durable before they get it.
-    leaves_after: Seq,
 }
 
 /// A write that all peers have refused, until it has its second timestamp.
@@ -83,12 +68,6 @@ pub(crate) fn is_possible(cx: &Context<'_>, place: &KeyPlacement, token: Token) 
                 && !owned.doubt.concerns(owned, Some(token))
                 && !owned.locks.has_intent(token)
         })
-}
-
-/// The put that a partition's next tentative write waits for before it leaves.
-pub(crate) fn previous_put(cx: &Context<'_>, partition: PartitionId) -> Seq {
-    let owned = cx.partitions.owned(partition).filter(|_| !planted(Bug::TentativeWriteOvertakes));
-    owned.map_or(Seq(0), Partition::newest)
 }
 
 /// Ends the hiding of a write, and lets its key's readers go on unless another write hides it.
@@ -133,16 +112,14 @@ pub(crate) fn is_final(why: Nack) -> bool {
 }
 
 impl Tentative {
-    /// Hides a write that has been stored in this step.
-    pub(super) fn open(
-        cx: &mut Context<'_>,
-        goal: Goal,
-        (token, dot): (Token, Dot),
-        leaves_after: Seq,
-    ) -> Self {
+    /// Hides a write that has been stored in this step, if it is tentative.
+    pub(super) fn open(cx: &mut Context<'_>, goal: Goal, token: Token, dot: Dot) -> Option<Self> {
+        if goal.standing != Standing::Tentative {
+            return None;
+        }
         let owned = cx.partitions.owned_mut(goal.place.partition).expect("it minted this");
         owned.tentative.open(token, dot);
-        Self { goal, asked: SmallVec::new(), leaves_after }
+        Some(Self { goal, asked: SmallVec::new() })
     }
 }
 
@@ -151,9 +128,7 @@ impl WriteOp {
     pub(super) fn ask_peers(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let (view, replicas) = (cx.view, cx.view.replicas(self.partition));
         let is_member = replicas.len() == 3 && replicas.iter().any(|&node| view.is_me(node));
-        let Tentative { asked, leaves_after, .. } =
-            self.tentative.as_mut().expect("the caller has checked");
-        let depends_on = *leaves_after;
+        let asked = &mut self.tentative.as_mut().expect("the caller has checked").asked;
         for call in self.replicas.iter_mut() {
             if !(is_member && replicas.contains(&call.node) && view.reaches(call.node)) {
                 call.state = CallState::Lost;
@@ -161,7 +136,7 @@ impl WriteOp {
                 asked.push(call.node);
             }
         }
-        Sending { depends_on, ..self.sending(cx.now.mono) }.ask(cx);
+        self.send_early(cx, Standing::Tentative);
         self.await_verdict(cx)
     }
 
@@ -190,11 +165,7 @@ impl WriteOp {
     }
 
     fn on_accepted(&mut self, cx: &mut Context<'_>) {
-        sometimes!(
-            "a peer had a SET on disk before its leader",
-            self.depends_on > cx.loopback.durable()
-        );
-        self.tentative = None;
+        (self.tentative, self.leaves_after) = (None, None);
         close(cx, self.partition, self.items[0].key.token, self.written.dot);
         let mut lacking = SmallVec::<[NodeId; 2]>::new();
         for call in self.replicas.iter_mut() {
@@ -218,8 +189,11 @@ impl WriteOp {
     fn stamp_again(mut self: Box<Self>, cx: &mut Context<'_>, floor: Hlc) -> Next<Self> {
         sometimes!("a SET was stamped again");
         let Tentative { goal, .. } = self.tentative.take().expect("the caller has checked");
-        let goal =
-            Goal { left_ms: self.replicas.left_ms(cx.now.mono), is_tentative: false, ..goal };
+        let goal = Goal {
+            left_ms: self.replicas.left_ms(cx.now.mono),
+            standing: Standing::Durable,
+            ..goal
+        };
         let (item, first) = (self.items.swap_remove(0), self.written.dot);
         let value = item.object.winner().map(|entry| entry.payload.clone());
         cx.observe_timestamp(floor);

@@ -8,7 +8,7 @@ use crate::api::internal::{BlockWritten, StepReply, Swept};
 use crate::api::transaction::{Answer, Notice, Scope};
 use crate::api::value::{Evaluated, Value};
 use crate::api::{Broadcast, Command, InternalReply, Page, Read, Rejection, Rerun};
-use crate::shard::message::{Payload, Recollection, Relay, RingMessage};
+use crate::shard::message::{Payload, Recollection, Relay, RingMessage, Standing};
 use crate::shard::{Body, Done, SearchMessage, ShardId, Task};
 use crate::wire::peer::bundle::tests as bundles;
 
@@ -249,7 +249,7 @@ fn value_path() -> Vec<(&'static str, Frame)> {
             left_ms,
             items,
             repair: true,
-            is_tentative: false,
+            standing: Standing::Durable,
             cause,
         })
     };
