@@ -12,6 +12,7 @@ use crate::api::{
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{CUT_EXPIRED_KEYS_MAX, SCAN_TIMEOUT_MS, WRITE_TIMEOUT_MS};
 use crate::redis::Value;
+use crate::shard::calls::cuts::PAUSE_MS_MAX;
 use crate::shard::protocol::Ticket;
 use crate::shard::replication::full_page;
 
@@ -220,7 +221,7 @@ fn writers_wait_for_a_slow_script_that_lists_keys_but_are_answered_in_four_secon
         }
         writer.run_for(world, 2);
     }
-    assert!(longest_ms > WRITE_TIMEOUT_MS.into(), "{longest_ms}");
+    assert!(longest_ms > 2 * PAUSE_MS_MAX, "{longest_ms}");
 }
 
 #[test]

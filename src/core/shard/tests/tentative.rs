@@ -1,9 +1,12 @@
 //! A SET at `strict` wins over every earlier one, whatever the clocks say, and so does a run.
 
 use std::fmt::Display;
+use std::sync::Arc;
 
 use super::harness::world::{Faults, World, get, node_id, put};
-use crate::api::{BatchKind, Cause, Item, Op, Outcome, Reply, Request, RequestId, WriteContext};
+use crate::api::{
+    BatchKind, Cause, Expiry, Item, Op, Outcome, Reply, Request, RequestId, WriteContext,
+};
 use crate::hash::Key;
 use crate::shard::protocol::{Input, Message, Standing};
 
@@ -93,6 +96,54 @@ fn an_uncontended_set_sends_one_message_to_each_peer_and_reads_nothing() {
     assert_eq!(count(|it| matches!(it, Message::Read { .. })), 0);
     deliver(&mut world, |from, to, _| from + to == 1);
     assert!(world.replies[&ticket].has_written());
+}
+
+/// A SET with a TTL, which reads a majority first.
+fn expiring(value: &'static str) -> Request {
+    let (context, expiry) = (WriteContext::Known, Expiry::After(HOUR_MS));
+    Request::new(Op::Put { key: key(), value: value.into(), context, expiry })
+}
+
+/// Starts a write at node 0, whose disk is very slow. The messages with its values stay withheld.
+fn begin_on_slow_disk(world: &mut World, write: Request) {
+    let is_write = |message: &Message| {
+        matches!(message.unfenced().1, Message::Replicate { .. } | Message::ReplicateBatch { .. })
+    };
+    pass(world, 5);
+    (world.faults.sync_us, world.withheld) = (60_000_000, Some(Vec::new()));
+    world.ask(0, 0, write);
+    deliver(world, |_, _, message| !is_write(message));
+    world.faults.sync_us = 300;
+}
+
+#[test]
+fn peers_sync_during_the_fsync_of_the_leader_and_the_reply_waits_for_both() {
+    for (write, key) in [(set("a"), key()), (expiring("a"), key()), (run("a"), Key::plain("a"))] {
+        let world = &mut world(1, 3, 3);
+        begin_on_slow_disk(world, write);
+        deliver(world, |_, _, _| true);
+        let mut is_on_disk = |node| !world.table(node, &key).holds_durably(&key).entries.is_empty();
+        assert_eq!([0, 1, 2].map(&mut is_on_disk), [false, true, true]);
+        assert!(world.replies.is_empty());
+    }
+}
+
+#[test]
+fn a_peer_refuses_a_lost_write_once_it_knows_a_later_actor_of_its_leader() {
+    for write in [set("lost"), expiring("lost")] {
+        let world = &mut world(1, 3, 3);
+        begin_on_slow_disk(world, write);
+        let delayed = world.withheld.take().unwrap();
+        assert_eq!(delayed.len(), 2);
+        world.crash(0);
+        world.restart(0);
+        assert!(world.call(0, put(&Key::plain("other"), "v", WriteContext::Known)).has_written());
+        pass(world, 5);
+        for (from, to, message) in delayed {
+            world.step(to, 0, Input::Peer { from: node_id(from), message });
+            assert!(world.table(to, &key()).holds(&key()).entries.is_empty());
+        }
+    }
 }
 
 #[test]
@@ -201,6 +252,24 @@ fn an_uncontended_run_needs_no_log() {
             assert!(world.table(node, &key).holds(&key).dots().all(|dot| !dot.actor.is_log()));
         }
     }
+}
+
+#[test]
+fn a_run_that_is_open_when_the_ring_changes_releases_its_keys() {
+    let world = &mut world_of_runs(1, 2);
+    world.withheld = Some(Vec::new());
+    let ticket = world.ask(0, 0, run("first"));
+    pass(world, 5);
+    world.withheld = None;
+    let layout = Arc::make_mut(&mut world.layout);
+    let mut ring = serde_json::to_value(&layout.extension.ring).unwrap();
+    ring["epoch"] = 1.into();
+    (layout.epoch, layout.extension.ring) =
+        (layout.epoch + 1, serde_json::from_value(ring).unwrap());
+    world.publish();
+    pass(world, 20);
+    assert!(world.replies[&ticket].has_written());
+    assert!(world.call(0, run("second")).has_written());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use super::world::{World, node_id};
 use crate::api::{Attempt, BatchKind, Consistency, Item, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::hash::{Key, PartitionId};
-use crate::shard::protocol::{CallId, Message, ReadAnswer, ReplicaItem, Ticket};
+use crate::shard::protocol::{CallId, Message, ReadAnswer, ReplicaItem, Standing, Ticket};
 
 impl World {
     /// An acknowledgement is sent only after the data is durable.
@@ -78,7 +78,23 @@ impl World {
                 assert!(!claims_gone, "the removal of {dot} was reported before it was durable");
             }
         };
+        let follows_durable = |items: &[(PartitionId, &ReplicaItem)]| {
+            for &(partition, item) in items {
+                let before = Dot { seq: item.dots[0].seq - 1, ..item.dots[0] };
+                let is_sent = items.iter().any(|it| it.0 == partition && it.1.dots[0] == before);
+                let is_durable = before.seq == 0 || self.is_durable_at(from, &item.key, before);
+                assert!(is_sent || is_durable, "an early write has overtaken {before}");
+            }
+        };
         match message {
+            Message::Replicate { partition, items, standing, .. }
+                if *standing != Standing::Durable =>
+            {
+                follows_durable(&[(*partition, &items[0])]);
+            }
+            Message::ReplicateBatch { items, is_tentative: true, .. } => {
+                follows_durable(&items.iter().map(|(id, item)| (*id, item)).collect::<Vec<_>>());
+            }
             // A read repair also depends on other disks, and lists no new dots.
             Message::Replicate { items, .. } => {
                 let led = items.iter().filter(|item| !item.dots.is_empty());

@@ -41,6 +41,8 @@ struct Written {
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     events: BTreeMap<Event, Minted>,
+    /// The events that their leaders have lost. One exists again when a peer stores it.
+    lost: BTreeMap<Event, Minted>,
     /// By value, which is unique.
     writes: BTreeMap<Bytes, Written>,
     acknowledged: BTreeMap<Key, BTreeMap<Dot, usize>>,
@@ -59,6 +61,9 @@ impl Oracle {
     /// A table was given a record: where its leader minted a dot, this is a new event.
     pub(crate) fn on_record(&mut self, record: &Record, actor: Actor) {
         self.on_log_record(record);
+        for event in record.dots.iter().map(|&dot| (record.partition, dot)) {
+            self.events.extend(self.lost.remove_entry(&event));
+        }
         let Some(&dot) = record.dots.iter().find(|dot| dot.actor == actor) else { return };
         let event = (record.partition, dot);
         let value = record.object.entries.iter().find(|entry| entry.dot == dot);
@@ -119,10 +124,13 @@ impl Oracle {
         }
     }
 
-    /// Forgets the event of a record that a crash lost before it was durable.
-    pub(crate) fn on_lost(&mut self, record: &Record, actor: Actor) {
+    /// Forgets the event of a record that a crash lost before it was durable, unless it
+    /// `is_elsewhere`.
+    pub(crate) fn on_lost(&mut self, record: &Record, actor: Actor, is_elsewhere: bool) {
         for &dot in record.dots.iter().filter(|dot| dot.actor == actor) {
-            self.events.remove(&(record.partition, dot));
+            if !is_elsewhere {
+                self.lost.extend(self.events.remove_entry(&(record.partition, dot)));
+            }
             let acknowledged = self.acknowledged.get(&record.key);
             assert!(
                 acknowledged.is_none_or(|dots| !dots.contains_key(&dot)),

@@ -691,7 +691,13 @@ impl World {
             let durable = unit.table.durable;
             let lost = unit.table.log_from(0).iter().rev().filter(|(seq, _)| *seq > durable);
             for (_, record) in lost {
-                self.oracle.on_lost(record, actor);
+                let others = self.nodes.iter().filter(|other| other.id != self.nodes[node].id);
+                let mut logs = others.flat_map(|it| &it.units).flat_map(|it| it.table.log_from(0));
+                let is_elsewhere = logs.any(|(_, it)| {
+                    it.partition == record.partition
+                        && it.dots.iter().any(|dot| dot.actor == actor && record.dots.contains(dot))
+                });
+                self.oracle.on_lost(record, actor, is_elsewhere);
             }
         }
         let gone: Vec<Ticket> = self
