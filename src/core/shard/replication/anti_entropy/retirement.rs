@@ -1,8 +1,8 @@
 //! Decides when the old actors of a node are retired (`causality/retirement.rs`).
 //!
 //! Each node retires its own, once every other holder of the partition has shown exactly the same
-//! events of them. The others take the entry over from its clock. Each holder must also know a later
-//! actor, because until then it would accept a delayed write that its leader has lost
+//! events of them. The others take the entry over from its clock. Each holder must also know a
+//! later actor, because until then it would accept a delayed write that its leader has lost
 //! (`write/early.rs`).
 //!
 //! The ordinary exchange of clocks usually shows that. But it takes many seconds to reach every

@@ -374,8 +374,9 @@ impl BatchLocks {
     }
 
     /// Writes this part, now that every shard holds its locks, and reports that once it is durable.
-    /// A run is reported earlier, so that its peers sync at the same time. If a transaction has locked one of
-    /// its keys, the report answers the `Hold`, and `call` is acknowledged once the keys are free.
+    /// A run is reported earlier, so that its peers sync at the same time. If a transaction has
+    /// locked one of its keys, the report answers the `Hold`, and `call` is acknowledged once the
+    /// keys are free.
     pub(crate) fn on_apply(
         &mut self,
         cx: &mut Context<'_>,
