@@ -24,7 +24,7 @@ use crate::time::Mono;
 
 /// The initial read estimate in microseconds: slow for a single data center.
 const READ_START_US: u64 = 10_000;
-/// The initial write estimate in microseconds. A write waits for two disks in sequence, and a
+/// The initial write estimate in microseconds. A write may wait for two disks in turn, and a
 /// duplicated write costs more than a late one.
 const WRITE_START_US: u64 = 50_000;
 /// The minimum estimate in microseconds. Anything lower measures the scheduler, not the node.
