@@ -329,13 +329,6 @@ pub(crate) fn absent_at(versions: &[Dot]) -> Option<Dot> {
     (*first == Dot::default()).then_some(*position)
 }
 
-/// Whether a key has lost some of its `watched` versions, but not the winner, which is the first.
-pub(crate) fn has_lost_only_losers(versions: &[Dot], watched: &[Dot]) -> bool {
-    versions.len() < watched.len()
-        && versions.first() == watched.first()
-        && versions.iter().all(|dot| watched.contains(dot))
-}
-
 impl Statement {
     /// Copies the words of a command, so that it keeps no larger buffer alive.
     pub(crate) fn new(words: impl Iterator<Item = impl AsRef<[u8]>> + Clone) -> Self {

@@ -64,6 +64,15 @@ impl Object {
         Some(if self.entries.len() > 1 { self.longest_copy(winner) } else { winner })
     }
 
+    /// Whether plain reads at `unix_ms` show the sibling with this dot, or another attempt of its
+    /// request.
+    pub(crate) fn shows_write(&self, dot: Dot, unix_ms: u64) -> bool {
+        self.live_winner(unix_ms).is_some_and(|winner| {
+            let is_attempt = |entry: &Entry| entry.is_copy_of(winner) && entry.hlc != winner.hlc;
+            winner.dot == dot || self.entries.iter().any(|it| it.dot == dot && is_attempt(it))
+        })
+    }
+
     /// The copy of a sibling's write that has the latest expiry.
     #[cold]
     fn longest_copy<'a>(&'a self, entry: &'a Entry) -> &'a Entry {

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::harness::world::World;
+use super::harness::world::{World, put};
 use super::redis::{block, cluster, pass, request, run_of, say, value};
 use crate::api::transaction::watched_versions;
-use crate::api::{Command, Expiry, Op, Reply, Request, WriteContext};
+use crate::api::{
+    Attempt, Command, Consistency, Expiry, Op, Reply, Request, RequestId, WriteContext,
+};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::EXPIRED_KEPT_MS;
@@ -109,6 +111,39 @@ fn a_watch_that_outlasts_a_purge_holds_only_if_no_value_can_have_expired() {
         for own in BLOCKS {
             let reply = world.call(0, request(block(watched.clone(), own)));
             assert_eq!(reply.has_written(), holds, "{own}: {reply:?}");
+        }
+    }
+}
+
+/// Node 2 keeps a write to itself until the key is watched. It outranks the watched value if the
+/// clock of that node is ahead.
+#[test]
+fn a_late_sibling_is_a_change_only_if_it_wins_with_another_request() {
+    let set = |text: &'static str, id| Request {
+        request_id: Some(RequestId(id)),
+        ..put(&Key::plain("k"), text, WriteContext::Known)
+    };
+    for (late, skew_ms, is_change) in [
+        (set("loser", 8), 0, false),
+        (set("watched", 7), 1_000, false),
+        (set("winner", 8), 1_000, true),
+    ] {
+        let world = &mut cluster(3, 1, 16);
+        world.nodes[2].skew_ms = skew_ms;
+        world.cut.extend([(0, 2), (1, 2)]);
+        world.publish();
+        assert!(world.call(2, Request { level: Consistency::One, ..late }).has_written());
+        pass(world, 10);
+        let (attempt, level) = (Attempt::Again, Consistency::Quorum);
+        let retry = Request { attempt, level, ..set("watched", 7) };
+        assert!(world.call(0, retry).has_written());
+        let watched = watch(world, 0, "k");
+        world.cut.clear();
+        world.publish();
+        pass(world, 5_000);
+        for own in BLOCKS {
+            let result = value(&world.call(0, request(block(watched.clone(), own))));
+            assert_eq!(result == Value::NullArray, is_change, "{skew_ms} ms ahead; {own}");
         }
     }
 }

@@ -15,7 +15,7 @@ use super::workspace::{Effects, Workspace};
 use crate::api::Fault;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Generation, Head, Miss, PageSource, PageWrites, StoredPage};
-use crate::api::transaction::{absent_at, has_lost_only_losers};
+use crate::api::transaction::absent_at;
 use crate::causality::{Dot, Object, RoundId, lasts_until_ms, reconcile};
 use crate::hash::{Fingerprint, Key, PartitionId};
 use crate::planted::{Bug, planted};
@@ -81,13 +81,14 @@ impl Workspace {
         self.shown_dots(key) == if absent_at(version).is_some() { &[] } else { version }
     }
 
-    /// Whether a key was written since it had this version.
+    /// Whether a key was written since it had this version. Where losing siblings are hidden, only
+    /// the winner counts: a loser is ordered before it, however late it arrives.
     pub(crate) fn watched(&self, key: &Key, version: &[Dot]) -> Watched {
         let hides_losers = || self.layout.as_ref().is_some_and(|it| !it.keeps_losers(key));
-        let shown = self.shown_dots(key);
+        let still_wins = |&winner: &Dot| self.object(key).shows_write(winner, self.unix_ms);
         match absent_at(version) {
-            None if shown == version => Watched::Unchanged,
-            None if has_lost_only_losers(&shown, version) && hides_losers() => Watched::Unchanged,
+            None if self.shown_dots(key) == version => Watched::Unchanged,
+            None if hides_losers() && version.first().is_some_and(still_wins) => Watched::Unchanged,
             // The read has deleted what had expired, so even an expired value is new.
             Some(position) if self.object(key).entries.is_empty() => {
                 deletions::judge(self, key, position, version.get(2).copied())

@@ -8,7 +8,7 @@ use super::driver::SpanningOp;
 use super::fetches::Fetches;
 use super::subject::{first_key, take_command};
 use crate::api::deadline::Deadline;
-use crate::api::transaction::{absent_at, has_lost_only_losers};
+use crate::api::transaction::absent_at;
 use crate::api::{
     Attempt, Command, Condition, Fault, Op, Page, Reply, Request, RequestId, Transaction, Written,
 };
@@ -86,10 +86,16 @@ impl Member {
         scope.is_none_or(|scope| scope.has_key(key))
     }
 
-    /// Whether only the leader of a watched key can tell if a reader would notice its change.
+    /// Whether only the leader of a watched key can tell if a reader would notice its change: the
+    /// winner is the same, or is a plain write, which may be another attempt of the watched one.
     pub(super) fn has_doubtful_watch(&self, fetches: &Fetches) -> bool {
-        let mut watched = self.watched().iter();
-        watched.any(|(key, watched)| has_lost_only_losers(&fetches.keys[key].version, watched))
+        self.watched().iter().any(|(key, watched)| {
+            let fetched = &fetches.keys[key].version;
+            let may_be_same = |winner: &Dot| !winner.actor.is_log() || watched.contains(winner);
+            fetched != watched
+                && absent_at(fetched).or(absent_at(watched)).is_none()
+                && fetched.first().is_some_and(may_be_same)
+        })
     }
 
     /// Whether a watched key has changed, before the group or within it.
