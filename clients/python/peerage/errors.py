@@ -50,7 +50,7 @@ CODES: Dict[str, Code] = {
     "bad_bucket": Code("Do what the text says instead."),
     "timed_out": Code("Retry, with more time.", True),
     "shutting_down": Code("Retry at another node.", True),
-    "outcome_unknown": Code("Send it again with its request_id; without one, read the key first."),
+    "outcome_unknown": Code("Send it again with its request_id; it may take effect even later."),
     "condition_failed": Code("Read the key again, or wait until its holder releases it."),
     "not_a_number": Code("Store a number under the key, or delete it."),
     "overflow": Code("Use a smaller amount, or reset the counter."),

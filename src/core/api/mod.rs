@@ -2,7 +2,7 @@
 //!
 //! A protocol decodes bytes into a [`Request`] and encodes a [`Reply`]; it makes no decisions. A
 //! request has one of three outcomes: OK, REFUSED (never applied, now or later) or UNKNOWN (may
-//! have been applied; read the key before writing it again).
+//! have been applied, or may still be).
 //!
 //! An HTTP request first becomes a newline-JSON command, so roles, limits and error codes cannot
 //! differ between those two protocols.

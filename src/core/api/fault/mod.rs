@@ -28,7 +28,7 @@ use crate::limits;
 pub enum Outcome {
     /// The operation was not applied and never will be.
     Refused,
-    /// The operation may have been applied, or may still be. Read the key before writing it again.
+    /// The operation may have been applied, or may still be.
     Unknown,
 }
 
@@ -224,8 +224,8 @@ pub enum Fault {
     /// The node is stopping. Try another one.
     #[error("this node is shutting down; retry on another node")]
     ShuttingDown,
-    /// The write may have been applied. If you gave it a request id, retry under that id; otherwise
-    /// read the key first.
+    /// The write may have been applied, or may be later, even after a read has missed it. If you
+    /// gave it a request id, retry under that id.
     #[error(
         "the write may or may not have been applied ({detail}); {advice}{id}",
         advice = advice(*request_id, detail),
@@ -268,7 +268,7 @@ fn advice(id: RequestId, detail: &str) -> &'static str {
     } else if id.is_given() {
         "resend it to any node with the same request id"
     } else {
-        "read the key before writing it again"
+        "it may still take effect, even after a read has missed it"
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! The coordinator acts as the leader if it can. Otherwise it forwards the write, and fails over to
 //! the next replica on a timeout. Once a leader may have minted a dot, a failure is no longer a
-//! refusal: the outcome is unknown, and the client must read the key before writing it again.
+//! refusal: the outcome is unknown.
 
 pub(crate) mod absent;
 pub(crate) mod convergent;
