@@ -184,9 +184,9 @@ impl Parked {
         self.queues.get(&token).is_some_and(|queue| queue.held)
     }
 
-    /// Whether any input waits for this token.
-    pub(crate) fn has_inputs(&self, token: Token) -> bool {
-        self.queues.get(&token).is_some_and(|queue| !queue.inputs.is_empty())
+    /// The number of inputs that wait for this token.
+    pub(crate) fn waiting_for(&self, token: Token) -> usize {
+        self.queues.get(&token).map_or(0, |queue| queue.inputs.len())
     }
 
     /// Blocks a token until its record has been read from disk.

@@ -242,14 +242,17 @@ fn world_of_runs(seed: u64, shards: u16) -> World {
 }
 
 #[test]
-fn an_uncontended_run_needs_no_log() {
-    let mut world = world_of_runs(1, 2);
-    assert!(world.call(0, run("only")).has_written());
-    pass(&mut world, 5);
-    for node in 0..3 {
-        assert_eq!(shown_run(&mut world, node), "only");
-        for key in keys() {
-            assert!(world.table(node, &key).holds(&key).dots().all(|dot| !dot.actor.is_log()));
+fn a_few_runs_of_the_same_keys_through_one_node_need_no_log() {
+    for count in [1, 4] {
+        let mut world = world_of_runs(1, 2);
+        let tickets: Vec<_> = (1..=count).map(|number| world.ask(0, 0, run(number))).collect();
+        pass(&mut world, 50);
+        assert!(tickets.iter().all(|ticket| world.replies[ticket].has_written()));
+        for node in 0..3 {
+            assert_eq!(shown_run(&mut world, node), count.to_string());
+            for key in keys() {
+                assert!(world.table(node, &key).holds(&key).dots().all(|dot| !dot.actor.is_log()));
+            }
         }
     }
 }

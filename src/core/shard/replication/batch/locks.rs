@@ -39,6 +39,10 @@ use crate::time::Hlc;
 
 /// Maximum lock requests per batch: one for each shard.
 pub(crate) const HOLD_REQUESTS: usize = SHARDS_MAX as usize;
+/// The inputs behind which a run waits for a key. Each run ahead of it takes an fsync, so on a hot
+/// key it becomes a transaction, which shares its commit. But a transaction makes every run that
+/// meets its locks another one, so chance collisions must not start any.
+const RUN_QUEUE_MAX: usize = 4;
 
 /// The batches in which this shard takes part.
 #[derive(Debug, Default)]
@@ -492,13 +496,13 @@ impl Change {
         }
     }
 
-    /// Whether a run is refused instead of waiting for this blocked key. At its leader one run may
-    /// wait for each key, so that no long queue forms.
+    /// Whether a run is refused instead of waiting for this blocked key. At its leader it waits
+    /// in a short queue.
     fn yields_to_lock(&self, cx: &Context<'_>) -> bool {
         let (parked, token) = (&cx.queues.parked, self.key().token);
         parked.is_held(token)
             && match self {
-                Self::Put(..) => parked.has_inputs(token),
+                Self::Put(..) => parked.waiting_for(token) >= RUN_QUEUE_MAX,
                 Self::Merge(partition, item) => !run::is_known(cx, *partition, item),
             }
     }
