@@ -51,6 +51,7 @@ pub const NAMES: &[&str] = &[
     "the token of a stale reader was merged",
     "a retry found the value of its earlier attempt",
     "a retry was answered from memory",
+    "the log wrote the retry of a plain SET",
     "a retry found that its value was already replaced",
     "a slow leader was asked again with the retry flag",
     "a retry marker deleted a leftover attempt",

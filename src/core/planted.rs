@@ -354,6 +354,8 @@ bugs! {
     OutrankedWriteAccepted = "outranked-write-accepted",
     /// The leader of a tentative write shows it before a peer has accepted it. K1.
     TentativeWriteShown = "tentative-write-shown",
+    /// The retry of a SET at `strict` is a plain write, beside a hidden first attempt. K1.
+    SetHasTwoPlainAttempts = "set-has-two-plain-attempts",
     /// A SET is acknowledged before its leader has it on disk. O1.
     ReplyBeforeLeaderSyncs = "reply-before-leader-syncs",
     /// A SET leaves its leader before the earlier ones of its partition are durable there. O1.

@@ -18,7 +18,8 @@
 //! retried. Requests that have replaced each other stay as siblings. `partition/retry_model.rs`
 //! checks this rule. The scheme is original to Peerage.
 //!
-//! Retry markers do not cover these cases:
+//! At `strict`, a SET without a context has only one plain attempt, and the log flags its marker
+//! (`shard/consensus/commands/retried_set.rs`). Otherwise retry markers do not cover these cases:
 //!
 //! * A plain overwrite that was itself retried, or did not know of the retry, may not remove an
 //!   attempt with a later timestamp than its own. That takes a wrong clock or a paused replica.

@@ -18,7 +18,7 @@ pub(crate) const BATCH_LEADER_MS: u64 = LOG_DISK_STALL_MS + 50;
 const BATCH_BYTES_PER_MS: usize = 4 * 1024;
 /// Time after which the silent leader of a log is asked again, in milliseconds.
 const LOG_LEADER_MS: u64 = 250;
-/// Like `LOG_LEADER_MS`, for a write whose client did not ask for retries by giving an id.
+/// Like `LOG_LEADER_MS`, for a write that has no id from its client and is not yet a retry.
 const LOG_LEADER_WITHOUT_ID_MS: u64 = 500;
 /// Like `LOG_LEADER_MS`, for a script, and for bulk work, which must not unseat a leader whose disk
 /// is slow. This wait outlasts any script, so a script that is still running is never started on a
@@ -88,7 +88,9 @@ impl Patience<'_> {
             Self::LogLeader(job) if job.task.has_script() || job.task.is_bulk() => {
                 LOG_LEADER_OF_SCRIPT_MS
             }
-            Self::LogLeader(job) if job.has_node_id() || job.task.step().is_some() => {
+            Self::LogLeader(job)
+                if job.has_node_id() && !job.is_retry || job.task.step().is_some() =>
+            {
                 LOG_LEADER_WITHOUT_ID_MS
             }
             Self::LogLeader(_) => LOG_LEADER_MS,

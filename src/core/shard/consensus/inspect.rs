@@ -70,7 +70,7 @@ impl ShownRound {
         let written = items.flat_map(|item| &item.object.entries).filter_map(Entry::round);
         let mut rounds: Vec<Self> = written.map(|id| shown(id, true)).collect();
         if let Some((serial, keys)) = &append.read
-            && keys.iter().any(|(key, _)| key.bytes.starts_with(prefix))
+            && keys.iter().any(|read| read.key.bytes.starts_with(prefix))
         {
             rounds.push(shown(append.ballot.round_id(*serial), false));
         }

@@ -80,8 +80,24 @@ pub(crate) struct LogEntry {
 /// An accepted entry, and the ballot in which it was accepted.
 pub(crate) type Vote = (Ballot, Arc<LogEntry>);
 
-/// Keys to read, each with the dots of the values that the leader holds already.
-pub(crate) type ReadSet = Arc<Vec<(Key, Vec<Dot>)>>;
+pub(crate) type ReadSet = Arc<Vec<KeyRead>>;
+
+/// A key of a majority read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyRead {
+    pub(crate) key: Key,
+    /// The dots of the values that the leader holds already.
+    pub(crate) known: Vec<Dot>,
+    /// The plain writes of the key that the round retries (`consensus/commands/retried_set.rs`).
+    pub(crate) retries: Vec<RetryName>,
+}
+
+/// The id of a retried request, and the actor of its retry marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RetryName {
+    pub(crate) id: RequestId,
+    pub(crate) marker: Actor,
+}
 
 /// A message of the log of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,9 @@ use super::harness::world::{Faults, World, node_id, put};
 use super::writes::requests::with_id;
 use crate::api::changes::KeyFilter;
 use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{Attempt, Command, CutQuestion, CutStep, Expiry, Op, Request, WriteContext};
+use crate::api::{
+    Attempt, Command, Consistency, CutQuestion, CutStep, Expiry, Op, Request, WriteContext,
+};
 use crate::bounds::{self, Bound};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::protocol::changes::{Envelope, Poll, Position, Start};
@@ -53,7 +55,7 @@ fn a_backup_need_not_wait_for_anti_entropy_after_a_retry_or_a_lost_message() {
         for id in 1..=3 {
             let request = put(&Key::plain("k"), format!("v{id}"), WriteContext::Known);
             let attempt = if is_retry { Attempt::Again } else { Attempt::First };
-            world.call(0, Request { attempt, ..with_id(id, request) });
+            world.call(0, Request { attempt, level: Consistency::Quorum, ..with_id(id, request) });
             world.run_until(world.now.mono.plus_ms(5));
         }
         world.cut.clear();

@@ -215,7 +215,8 @@ fn a_settled_retry_marker_is_renewed_when_the_expiry_changes() {
 
 /// The first attempt is at `one` and is left behind, and the retry is at `level`.
 fn check_retried_expire(mut world: World, level: Consistency) {
-    written(world.call(0, again(with_id(7, set("v")))));
+    let retry = Request { level: Consistency::Quorum, ..again(with_id(7, set("v"))) };
+    written(world.call(0, retry));
     world.run_until(world.now.mono.plus_ms(20_000));
     assert!(!held(&mut world, 2).ctx.has_retry_markers());
     let renewal = with_id(8, expire(&key(), Expiry::After(3_600_000), OnlyIf::default()));

@@ -279,7 +279,7 @@ fn the_first_reachable_replica_leads_where_the_coordinator_owns_nothing() {
     world.nodes[0].is_up = false;
     let (value, context, expiry) = ("v".into(), WriteContext::Known, Expiry::Never);
     let op = Op::Put { key: key.clone(), value, context, expiry };
-    let reply = world.call(OUTSIDER, Request::new(op));
+    let reply = world.call(OUTSIDER, Request { level: Consistency::Quorum, ..Request::new(op) });
     let Reply::Written(written) = reply else { panic!("{reply:?}") };
     assert_eq!(written.dot.actor.tag(), node_id(1).tag());
 }

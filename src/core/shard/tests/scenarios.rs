@@ -613,18 +613,22 @@ fn a_dead_replica_delays_requests_briefly_and_once_it_is_detected_not_at_all() {
 
 #[test]
 fn a_write_goes_to_the_next_replica_as_soon_as_the_first_is_known_to_be_gone() {
-    let mut world = World::new(1, 4, 1, 3, 1, CALM);
-    let key = Key::plain("k");
-    world.nodes[0].is_up = false;
-    let ticket = world.ask(3, 0, put(&key, "v", WriteContext::Known));
-    let before = world.now.mono;
-    world.publish();
-    while !world.replies.contains_key(&ticket) {
-        let soon = Mono(world.now.mono.0 + 100);
-        world.run_until(soon);
+    for level in [Consistency::Quorum, Consistency::Strict] {
+        let mut world = World::new(1, 4, 1, 3, 1, CALM);
+        let key = Key::plain("k");
+        world.nodes[0].is_up = false;
+        let ticket = world.ask(3, 0, Request { level, ..put(&key, "v", WriteContext::Known) });
+        let before = world.now.mono;
+        world.publish();
+        while !world.replies.contains_key(&ticket) {
+            let soon = Mono(world.now.mono.0 + 100);
+            world.run_until(soon);
+        }
+        let actor = written(world.replies[&ticket].clone()).dot.actor;
+        let is_strict = level == Consistency::Strict;
+        assert!(if is_strict { actor.is_log() } else { actor.tag() == node_id(1).tag() });
+        assert!(world.now.mono.ms_since(before) < 10);
     }
-    assert_eq!(written(world.replies[&ticket].clone()).dot.actor.tag(), node_id(1).tag());
-    assert!(world.now.mono.ms_since(before) < 10);
 }
 
 #[test]

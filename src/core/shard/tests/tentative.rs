@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::harness::world::{Faults, World, get, node_id, put};
 use crate::api::{
-    BatchKind, Cause, Expiry, Item, Op, Outcome, Reply, Request, RequestId, WriteContext,
+    Attempt, BatchKind, Cause, Expiry, Item, Op, Outcome, Reply, Request, RequestId, WriteContext,
 };
 use crate::hash::Key;
 use crate::shard::protocol::{Input, Message, Standing};
@@ -193,6 +193,82 @@ fn a_slow_read_does_not_show_a_set_that_has_never_won() {
         deliver(&mut world, |_, _, _| true);
         assert_eq!(shown(&world.replies[&read]), "first", "restarts: {restarts}");
     }
+}
+
+fn attempt(attempt: Attempt, id: u128, value: &str) -> Request {
+    Request { request_id: Some(RequestId(id)), attempt, ..set(value) }
+}
+
+/// Stores the first attempt of "first" at node 2, whose clock is an hour ahead. Returns the
+/// messages with its value.
+fn hide_first_attempt(world: &mut World) -> Vec<(usize, usize, Message)> {
+    world.nodes[2].skew_ms = HOUR_MS;
+    world.withheld = Some(Vec::new());
+    world.ask(2, 0, attempt(Attempt::First, 7, "first"));
+    deliver(world, |_, _, message| !matches!(message.unfenced().1, Message::Replicate { .. }));
+    pass(world, 1);
+    assert!(world.table(2, &key()).holds(&key()).winner().is_some());
+    world.withheld.take().unwrap()
+}
+
+/// The harness judges no read of the log's values.
+fn assert_all_hold(world: &mut World, value: &str) {
+    (world.loses_syncs, world.withheld) = (false, None);
+    pass(world, 10_000);
+    for node in 0..3 {
+        let object = world.table(node, &key()).holds(&key());
+        assert_eq!(object.winner().unwrap().payload, value, "at node {node}");
+    }
+}
+
+#[test]
+fn a_hidden_first_attempt_outranks_no_write_that_follows_its_retry() {
+    let world = &mut world(1, 3, 3);
+    hide_first_attempt(world);
+    world.cut.extend([(0, 2), (1, 2)]);
+    assert!(world.call(0, attempt(Attempt::Again, 7, "first")).has_written());
+    assert!(world.call(1, attempt(Attempt::Again, 8, "second")).has_written());
+    world.cut.clear();
+    assert_all_hold(world, "second");
+}
+
+/// The first attempt reaches node 1 after the retry has asked for it, and is replaced there before
+/// the log reads the key.
+#[test]
+fn the_log_does_not_repeat_a_first_attempt_that_has_come_and_gone() {
+    let world = &mut world(1, 3, 3);
+    let first = hide_first_attempt(world);
+    world.cut.insert((0, 2));
+    world.withheld = Some(Vec::new());
+    let retry = world.ask(0, 0, attempt(Attempt::Again, 7, "first"));
+    let is_plain = |message: &Message| !matches!(message.unfenced().1, Message::Consensus(_));
+    deliver(world, |_, _, message| is_plain(message));
+    for (from, to, message) in first.into_iter().filter(|it| it.1 == 1) {
+        world.step(to, 0, Input::Peer { from: node_id(from), message });
+    }
+    let second = world.ask(1, 0, set("second"));
+    deliver(world, |from, to, message| from + to == 3 && is_plain(message));
+    pass(world, 1);
+    deliver(world, |from, to, message| from + to == 3 && is_plain(message));
+    assert!(world.replies[&second].has_written() && !world.replies.contains_key(&retry));
+    for _ in 0..20 {
+        deliver(world, |_, _, message| !is_plain(message));
+    }
+    assert!(world.replies[&retry].has_written());
+    world.cut.clear();
+    assert_all_hold(world, "second");
+}
+
+#[test]
+fn a_first_attempt_that_begins_long_after_its_retry_writes_nothing() {
+    let world = &mut world(1, 3, 3);
+    world.loses_syncs = false;
+    assert!(world.call(0, attempt(Attempt::Again, 7, "first")).has_written());
+    assert!(world.call(1, set("second")).has_written());
+    pass(world, 200_000);
+    assert!(!world.table(2, &key()).holds(&key()).ctx.has_retry_markers());
+    assert!(world.call(2, attempt(Attempt::First, 7, "first")).has_written());
+    assert_all_hold(world, "second");
 }
 
 #[test]

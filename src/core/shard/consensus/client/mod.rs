@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 
 use super::absent;
 use super::collector::Collector;
+use super::commands::RetriedSet;
 use super::intents::Finisher;
 use super::log::REQUEST_ROUND_TRIPS;
 use super::nudges::Nudges;
@@ -475,7 +476,10 @@ impl Submission {
             if !self.deadline.has_passed(cx.now.mono) && cx.is_busy(Work::Write, node, sent) {
                 return self.wait_until(cx, client, Some(cx.recheck_at()));
             }
-            let moves_on = self.open.len() > 1 || self.quorums(cx.view).has_primary;
+            // A retried SET has probably waited for the same node before.
+            let moves_on = self.open.len() > 1
+                || self.quorums(cx.view).has_primary
+                || RetriedSet::is(cx.view, &self.job);
             if moves_on && !self.avoid.contains(&node) {
                 self.avoid.push(node);
             }

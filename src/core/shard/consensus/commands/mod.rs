@@ -9,6 +9,7 @@ mod directory;
 mod flush;
 mod pages;
 mod parts;
+mod retried_set;
 mod round_ids;
 mod staged;
 #[cfg(test)]
@@ -28,6 +29,7 @@ pub(super) use directory::{OWNERS_MAX, has_checked, run_sweep};
 pub(super) use flush::delete_flushed;
 pub(super) use pages::{drop_stale_names, read_contents};
 pub(super) use parts::{charge_part, part_of, read_part, write_part};
+pub(super) use retried_set::{RetriedSet, mark_applied};
 pub(super) use round_ids::RoundIds;
 pub(super) use staged::Staged;
 pub(super) use transaction::run as run_transaction;

@@ -30,7 +30,7 @@ use crate::redis::aborted;
 use crate::redis::eval::{BulkBudget, Effect, Environment, Keyspace, Stored};
 use crate::redis::notifications::KeyEvent;
 use crate::shard::consensus::page_cache::WrittenPages;
-use crate::shard::protocol::ReplicaItem;
+use crate::shard::protocol::{ReplicaItem, Stamp};
 use crate::shard::view::announces_expiry_by_log;
 use crate::time::Hlc;
 
@@ -90,6 +90,8 @@ pub(crate) struct Workspace {
     objects: SmallMap<Key, Object>,
     /// The dots of the writes of each key.
     written: SmallMap<Key, Vec<Dot>>,
+    /// The requests that replicas are to record with the written keys (`retried_set.rs`).
+    stamps: Vec<(Key, Stamp)>,
     /// What the written keys held before; `None` unless a snapshot needs that.
     pub(crate) replaced: Option<BTreeMap<Key, Object>>,
     /// The pages of collections that commands wrote.
@@ -477,13 +479,26 @@ impl Workspace {
         }
     }
 
+    /// Whether the item of a key has its one stamp already.
+    pub(crate) fn has_stamp(&self, key: &Key) -> bool {
+        self.stamps.iter().any(|(other, _)| other == key)
+    }
+
+    /// Gives the item of a written key a stamp, and returns the key's context.
+    pub(super) fn record_request(&mut self, key: Key, stamp: Stamp) -> &mut VersionVector {
+        let object = self.objects.get_mut(&key).expect("what was written is in the workspace");
+        self.stamps.push((key, stamp));
+        &mut object.ctx
+    }
+
     /// Takes out one item for each key that was written. No command may follow.
     pub(crate) fn take_items(&mut self) -> Vec<ReplicaItem> {
         // The results of the round usually follow as one more item.
         let mut items = Vec::with_capacity(self.written.len() + self.page_items.len() + 1);
         for (key, dots) in std::mem::take(&mut self.written).into_entries() {
             let object = self.objects.get_mut(&key).expect("what was written is in the workspace");
-            items.push(ReplicaItem { key, object: std::mem::take(object), dots, stamp: None });
+            let stamp = self.stamps.iter().find(|(other, _)| *other == key).map(|it| it.1);
+            items.push(ReplicaItem { key, object: std::mem::take(object), dots, stamp });
         }
         items.append(&mut self.page_items);
         items

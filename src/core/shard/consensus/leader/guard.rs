@@ -9,7 +9,8 @@
 //! whichever leader decides it.
 //!
 //! A round that may delete a key has a guard too, because a delete keeps no timestamp. A plain
-//! write that had lost against the deleted value shows afterwards, so it must end afterwards.
+//! write that had lost against the deleted value shows afterwards, so it must end afterwards. The
+//! retry of a plain SET has one to keep its first attempt back (`commands/retried_set.rs`).
 //!
 //! Guards exist only in memory (`replica/partition/guard.rs`). Before its first guard counts, a
 //! replica notes in its acceptor record that it has guards. After a restart it then locks every key
@@ -25,9 +26,10 @@ use crate::api::{Command, Expiry};
 use crate::causality::Object;
 use crate::hash::Key;
 use crate::planted::{Bug, planted};
+use crate::shard::consensus::commands::RetriedSet;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
-use crate::shard::protocol::consensus::{Body, GuardId, KeyBasis, LogEntry, Task};
+use crate::shard::protocol::consensus::{Body, GuardId, Job, KeyBasis, LogEntry, Task};
 
 /// The Redis commands that delete their key if they give it an expiry in the past.
 const EXPIRING: [&str; 7] =
@@ -67,9 +69,11 @@ fn may_delete(env: &Env<'_, '_>, task: &Task) -> bool {
     deletes && !env.quorums.is_single() && meets_plain_writes(env, task)
 }
 
-/// Whether a task needs a guard for a majority read, which may find any value.
-pub(super) fn precedes_read(env: &Env<'_, '_>, task: &Task) -> bool {
-    is_needed(env, task) || may_delete(env, task)
+/// Whether a request needs a guard for a majority read, which may find any value.
+pub(super) fn precedes_read(env: &Env<'_, '_>, job: &Job) -> bool {
+    is_needed(env, &job.task)
+        || may_delete(env, &job.task)
+        || RetriedSet::is(env.cx.view, job) && meets_plain_writes(env, &job.task)
 }
 
 /// Whether an offer may delete a value against which a plain write that is under way can lose.
@@ -92,12 +96,12 @@ fn meets_plain_writes(env: &Env<'_, '_>, task: &Task) -> bool {
 impl Leader {
     /// Guards a round whose local read takes several steps. A script may yet use more keys.
     pub(super) fn guard_local_read(&mut self, env: &mut Env<'_, '_>, round: &mut Round) {
-        let tasks = || round.waiters.iter().map(|waiter| &waiter.job.task);
-        let may_be_needed = |task: &Task| {
-            precedes_read(env, task) || task.has_script() && meets_plain_writes(env, task)
+        let jobs = || round.waiters.iter().map(|waiter| &*waiter.job);
+        let may_be_needed = |job: &Job| {
+            precedes_read(env, job) || job.task.has_script() && meets_plain_writes(env, &job.task)
         };
-        if round.guard.is_none() && tasks().any(may_be_needed) {
-            round.guard = Some(self.guard(env, None, tasks().flat_map(Task::keys)));
+        if round.guard.is_none() && jobs().any(may_be_needed) {
+            round.guard = Some(self.guard(env, None, jobs().flat_map(|job| job.task.keys())));
         }
     }
 
@@ -108,7 +112,7 @@ impl Leader {
         replica: &mut Replica,
         round: &mut Round,
     ) {
-        if round.waiters.iter().any(|waiter| precedes_read(env, &waiter.job.task)) {
+        if round.waiters.iter().any(|waiter| precedes_read(env, &waiter.job)) {
             round.guard = Some(self.guard(env, round.guard, round.snapshot.objects.keys()));
             replica.acceptor.note_guard(env);
         } else if let Some(id) = round.guard.take() {

@@ -11,7 +11,7 @@
 //!
 //! After a disagreement, all requests of the partition read a majority for 200 ms. A leader also
 //! reads first during a ring change or a backup, when a replica is short of space or must catch up
-//! to vote, and at the levels `all`, `local` and `each`.
+//! to vote, for the retry of a plain SET, and at the levels `all`, `local` and `each`.
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ use super::proposer::{Proposer, Term};
 use super::requests::Waiter;
 use crate::causality::NodeId;
 use crate::planted::{Bug, planted};
+use crate::shard::consensus::commands::RetriedSet;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::consensus::{basis, recent};
@@ -158,6 +159,7 @@ impl OfferPolicy {
         let needs_only_majority = |Waiter { job, .. }: &Waiter| {
             (job.task.command().is_some() || job.task.step().is_some())
                 && matches!(job.copies, Copies::Any(..=2))
+                && !RetriedSet::is(env.cx.view, job)
         };
         env.quorums.current.len() == 3
             && !env.quorums.has_primary

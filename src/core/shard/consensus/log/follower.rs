@@ -16,11 +16,12 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::consensus::basis;
+use crate::shard::consensus::commands::mark_applied;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::recent::RecentResults;
 use crate::shard::protocol::consensus::{
-    Append, Ballot, Basis, Body, EntryId, FollowerProgress, Head, LogEntry, Phase, ReadSet, Vote,
-    VoterStatus, payload_bytes,
+    Append, Ballot, Basis, Body, EntryId, FollowerProgress, Head, KeyRead, LogEntry, Phase,
+    ReadSet, Vote, VoterStatus, payload_bytes,
 };
 use crate::shard::replica::partition::undo;
 use crate::shard::replication::serve::REPLICATED_BYTES_MAX;
@@ -280,12 +281,13 @@ impl Follower {
         let mut read = self.read.take()?;
         let mut waiting = 0;
         let mut bytes: usize = read.objects.iter().flatten().map(payload_bytes).sum();
-        for ((key, known), object) in read.keys.iter().zip(&mut read.objects) {
+        for (KeyRead { key, known, retries }, object) in read.keys.iter().zip(&mut read.objects) {
             if object.is_some() || waiting == COLD_READS_MAX {
                 continue;
             }
             match fetch_missing(env, key, known) {
-                Fetch::Found(found) if bytes <= ANSWER_BYTES_MAX => {
+                Fetch::Found(mut found) if bytes <= ANSWER_BYTES_MAX => {
+                    mark_applied(env.cx.requests, key, retries.iter().copied(), &mut found);
                     bytes += payload_bytes(&found);
                     *object = Some(found);
                 }

@@ -658,7 +658,7 @@ impl Replica {
         if let Some(number) = guard.filter(|_| append.ballot >= self.highest)
             && let Some(owned) = env.cx.partitions.owned_mut(env.partition)
         {
-            let read = append.read.iter().flat_map(|(_, keys)| keys.iter()).map(|read| &read.0);
+            let read = append.read.iter().flat_map(|(_, keys)| keys.iter()).map(|read| &read.key);
             let offered = basis.iter().flat_map(|basis| &basis.keys).map(|read| &read.key);
             let index = append.head.id.index + u64::from(append.phase == Phase::Decided);
             owned.guard(GuardId { ballot: append.ballot, number }, index, read.chain(offered));

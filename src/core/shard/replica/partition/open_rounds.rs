@@ -44,7 +44,7 @@ impl OpenRounds {
         for (_, earlier) in reads.flat_map(|round| &mut round.keys) {
             *earlier = id.max(*earlier);
         }
-        self.insert(position, None, keys.iter().map(|(key, _)| (key.token, id)));
+        self.insert(position, None, keys.iter().map(|read| (read.key.token, id)));
     }
 
     fn on_entry(&mut self, ballot: Ballot, LogEntry { head, items, .. }: &LogEntry) {

@@ -8,7 +8,7 @@ use crate::causality::{
     Actor, CausalContext, Dot, Dots, Entry, Object, Overwrite, VersionVector, fill,
     fill_from_siblings, put, strip,
 };
-use crate::hash::Key;
+use crate::hash::{Key, Token};
 use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -390,11 +390,19 @@ impl Partition {
     /// was applied. This replica may never have seen the request id, for example after a read
     /// repair.
     pub(crate) fn has_retry_marker(&self, write: &Write, held: &Object) -> bool {
-        let mut markers =
-            held.ctx.retry_markers().chain(self.retries.of(write.key.token)).peekable();
-        !write.keeps_value
-            && markers.peek().is_some()
-            && write.name().is_some_and(|name| markers.any(|marker| marker.actor == name))
+        !write.keeps_value && self.has_marker_of(write.key.token, held, || write.name())
+    }
+
+    /// The same for the request with this `name`, which is computed only if there are markers.
+    pub(crate) fn has_marker_of(
+        &self,
+        token: Token,
+        held: &Object,
+        name: impl FnOnce() -> Option<Actor>,
+    ) -> bool {
+        let mut markers = held.ctx.retry_markers().chain(self.retries.of(token)).peekable();
+        markers.peek().is_some()
+            && name().is_some_and(|name| markers.any(|marker| marker.actor == name))
     }
 
     /// Adds a retry marker if another replica may hold an unknown attempt of this write.

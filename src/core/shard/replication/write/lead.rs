@@ -23,8 +23,11 @@ use super::{
 };
 use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
-use crate::api::{ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
-use crate::causality::{Entry, Object, Overwrite};
+use crate::api::{
+    Attempt, Consistency, ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId,
+    WriteContext,
+};
+use crate::causality::{Actor, Entry, Object, Overwrite};
 use crate::hash::Key;
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -137,12 +140,39 @@ pub(crate) fn coordinate(
         }
         late_writes::check_late_expire(cx, &place, request, winner.hlc)?;
     }
+    if request.attempt == Attempt::Again && needs_log(cx, &admitted, request, &held.object) {
+        return log_requests::submit_keyed(cx, origin, request.clone()).map(|()| Admission::Done);
+    }
     if request.previous && admitted.done.is_none() {
         require_string(&held.object, cx.now.unix_ms)?;
     }
     let (goal, write) = prepare(cx, admitted, request, &held.object, has_read, asked_at);
     commit(cx, &request.op, goal, write, held);
     Ok(Admission::Done)
+}
+
+/// Whether a retry would be the second plain attempt of a SET at `strict`
+/// (`consensus/commands/retried_set.rs`). A key that is full of markers needs all replicas instead.
+#[cold]
+fn needs_log(cx: &Context<'_>, write: &Admitted, request: &Request, held: &Object) -> bool {
+    let (Op::Put { key, value, expiry, .. }, Some(id)) = (&request.op, request.request_id) else {
+        return false;
+    };
+    let replicas = write.place.replica_set.len();
+    let owned = cx.partitions.owned(write.place.partition).expect("it was admitted");
+    let is_applied = write.done.is_some()
+        || old_ids::holds_attempt(held, id, Some(value))
+        || owned.has_marker_of(key.token, held, || Some(Actor::of_attempts(id.mark(), value)));
+    request.level == Consistency::Strict
+        && replicas > 1
+        && write.needed > replicas / 2
+        && !write.keeps_losers
+        && !request.previous
+        && *expiry != Expiry::Kept
+        && cx.view.orders_writes(key)
+        && held.ctx.has_room_for_marker()
+        && !is_applied
+        && !planted(Bug::SetHasTwoPlainAttempts)
 }
 
 /// Fails if a write would return a collection as its old value.

@@ -14,7 +14,7 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
     Abridged, Append, Basis, Body, Done, EntryId, Envelope, FollowerProgress, Head, Job, KeyBasis,
-    LogEntry, Phase, Stamp, Task, VoterStatus, Window, pack,
+    KeyRead, LogEntry, Phase, RetryName, Stamp, Task, VoterStatus, Window, pack,
 };
 use crate::time::Hlc;
 
@@ -255,6 +255,8 @@ structures! {
     ReplicaItem { key, object, dots, stamp }
     KeyBasis { key, dots, ctx, is_written }
     Basis { serial, keys }
+    KeyRead { key, known, retries }
+    RetryName { id, marker }
     Written { dot, existed, context, acks_home, acks_fallback, siblings, previous }
 }
 

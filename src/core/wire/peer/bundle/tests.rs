@@ -65,7 +65,14 @@ pub(in crate::wire::peer) fn samples(number: u64, value: &Bytes) -> Vec<Message>
         must_accept: true,
         readmitted: vec![number],
         is_handed_over: false,
-        read: Some((11, Arc::new(vec![(key.clone(), vec![last])]))),
+        read: Some((
+            11,
+            Arc::new(vec![crate::shard::KeyRead {
+                key: key.clone(),
+                known: vec![last],
+                retries: vec![crate::shard::RetryName { id: RequestId(7), marker: last.actor }],
+            }]),
+        )),
         lags: None,
     });
     let progress = FollowerProgress {

@@ -21,7 +21,7 @@ use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::{add_missing_keys, blindly_set_keys, count_blind_sets};
 use crate::redis::{Evaluated, Value, receivers};
 use crate::shard::calls::Fetch;
-use crate::shard::consensus::commands::{self, Deletions, Room, Workspace};
+use crate::shard::consensus::commands::{self, Deletions, RetriedSet, Room, Workspace};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::intents::{Intents, StepRun};
 use crate::shard::consensus::leader::requests::{BlockedClients, Requests, Waiter};
@@ -164,7 +164,7 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Evaluates one request. An error refuses this attempt only, and is not remembered. Returns
-    /// `None` if the request waits for pages, or has found keys that the next round must read.
+    /// `None` if the request waits for pages, or for the next round.
     pub(crate) fn run(
         &mut self,
         env: &mut Env<'_, '_>,
@@ -178,6 +178,10 @@ impl<'a> Evaluation<'a> {
         self.has_replayed = known.is_some();
         if self.has_replayed {
             return Ok(known);
+        }
+        let retry = RetriedSet::of(env.cx.view, job);
+        if retry.as_ref().is_some_and(|retry| self.workspace.has_stamp(&retry.key)) {
+            return Ok(None);
         }
         let (command, registration) = match &mut job.task {
             Task::RunBefore(_, at_ms) if env.cx.timestamp().unix_ms() >= *at_ms => {
@@ -213,6 +217,8 @@ impl<'a> Evaluation<'a> {
                 Err(Stop::Aborted(fault)) => Reply::Fault(fault),
                 Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted) => return Ok(None),
             }
+        } else if let Some(retry) = retry {
+            retry.run(env.cx, &mut self.workspace, command)
         } else {
             commands::run(&mut self.workspace, command, job.previous)
         };

@@ -67,7 +67,7 @@ impl LocalRead {
                 if self.bytes > 2 * ANSWER_BYTES_MAX {
                     return Err(ReadStop::Refused(count, commands::answer_too_long()));
                 }
-                let object = match fetch(env, key, round) {
+                let mut object = match fetch(env, key, round) {
                     Fetch::Found(object) => object,
                     Fetch::Corrupt if env.quorums.is_single() => {
                         round.corrupt.insert(key.clone());
@@ -80,6 +80,7 @@ impl LocalRead {
                         continue;
                     }
                 };
+                commands::mark_applied(env.cx.requests, key, round.retries_of(key), &mut object);
                 self.bytes += payload_bytes(&object);
                 round.snapshot.objects.insert(key.clone(), object);
             }

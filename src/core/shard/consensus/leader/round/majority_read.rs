@@ -22,7 +22,7 @@ use crate::shard::consensus::basis::has_version;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::proposer::{Proposer, Term};
 use crate::shard::consensus::leader::requests::Waiter;
-use crate::shard::protocol::consensus::{Ballot, Done, ReadSet, Task};
+use crate::shard::protocol::consensus::{Ballot, Done, KeyRead, ReadSet, RetryName, Task};
 use crate::shard::protocol::steps::Action;
 use crate::shard::replica::Lookup;
 use crate::time::{Hlc, Mono};
@@ -114,19 +114,17 @@ impl MajorityRead {
             has_prepare || is_under_lock || has_write && proposer.lacks_voters(env);
         let newest = proposer.newest_entry().filter(|_| needs_catch_up);
         let applied_min = newest.map_or(0, |entry| entry.head.last.seq);
-        Self {
-            applied_min,
-            ..Self::ask(env.now(), proposer, round.snapshot.objects.iter(), Some(env.me))
-        }
+        let read = |(key, object)| key_read(key, object, round.retries_of(key).collect());
+        let keys = round.snapshot.objects.iter().map(read).collect();
+        Self { applied_min, ..Self::ask(env.now(), proposer, keys, Some(env.me)) }
     }
 
-    fn ask<'a>(
+    fn ask(
         now: Mono,
         proposer: &mut Proposer,
-        objects: impl Iterator<Item = (&'a Key, &'a Object)>,
+        keys: Vec<KeyRead>,
         included: Option<NodeId>,
     ) -> Self {
-        let keys = objects.map(|(key, object)| (key.clone(), object.dots().collect())).collect();
         proposer.send_to_all(now);
         let (serial, answers) = (proposer.next_serial(), BTreeMap::new());
         Self {
@@ -180,7 +178,7 @@ impl MajorityRead {
     /// Whether the second read shows a sibling that wins over the plain write that the first found.
     /// That write may be unconfirmed, and have begun after its sibling was acknowledged.
     pub(super) fn outranks_first_read(&self, snapshot: &Snapshot) -> bool {
-        let is_outranked = |(index, (key, _)): (usize, &(Key, _))| {
+        let is_outranked = |(index, KeyRead { key, .. }): (usize, &KeyRead)| {
             let first = &snapshot.objects[key];
             first.winner().filter(|winner| !winner.dot.actor.is_log()).is_some_and(|winner| {
                 let later = self.merged(index, first);
@@ -272,8 +270,9 @@ impl MajorityRead {
             return true;
         }
         sometimes!("the leader of a log read a key a second time");
-        let objects = changed.iter().map(|key| (key, &snapshot.objects[key]));
-        *self = Self { first_serial: self.serial, ..Self::ask(env.now(), proposer, objects, None) };
+        let keys = changed.iter().map(|key| key_read(key, &snapshot.objects[key], Vec::new()));
+        let second = Self::ask(env.now(), proposer, keys.collect(), None);
+        *self = Self { first_serial: self.serial, ..second };
         false
     }
 
@@ -332,7 +331,7 @@ impl MajorityRead {
 
     /// Takes from the second read the versions that lose against the winner of the first.
     fn add_older_versions(&self, snapshot: &mut Snapshot) {
-        for (index, (key, _)) in self.keys.iter().enumerate() {
+        for (index, KeyRead { key, .. }) in self.keys.iter().enumerate() {
             let object = snapshot.objects.get_mut(key).expect("the keys are those of the snapshot");
             let later = self.merged(index, object);
             let winner = object.winner().map(Entry::rank);
@@ -347,4 +346,8 @@ impl MajorityRead {
             snapshot.later.insert(key.clone(), later);
         }
     }
+}
+
+fn key_read(key: &Key, own: &Object, retries: Vec<RetryName>) -> KeyRead {
+    KeyRead { key: key.clone(), known: own.dots().collect(), retries }
 }

@@ -24,9 +24,9 @@ use super::replies::PendingReply;
 use super::requests::{Requests, Waiter};
 use crate::hash::Key;
 use crate::marks::sometimes;
-use crate::shard::consensus::commands::{self, RoundIds};
+use crate::shard::consensus::commands::{self, RetriedSet, RoundIds};
 use crate::shard::consensus::env::Env;
-use crate::shard::protocol::consensus::{Done, EntryId, GuardId, Job, Task};
+use crate::shard::protocol::consensus::{Done, EntryId, GuardId, Job, RetryName, Task};
 use crate::shard::protocol::steps::Step;
 pub(super) use evaluation::Evaluation;
 pub(super) use local_read::{LocalRead, ReadStop};
@@ -57,6 +57,7 @@ pub(super) struct Round {
     needs_timestamps: bool,
     /// Whether the keys are read again, because the first read may have found an unconfirmed write.
     is_reread: bool,
+    retries: Vec<RetriedSet>,
     pub(super) snapshot: Snapshot,
     /// Keys whose only copy is corrupt.
     corrupt: BTreeSet<Key>,
@@ -88,7 +89,7 @@ impl RoundState {
             && parent == head
             && paused.has_read_for(&round, read.serial)
             && (paused.guard.is_some()
-                || !round.waiters.iter().any(|waiter| guard::precedes_read(env, &waiter.job.task)))
+                || !round.waiters.iter().any(|waiter| guard::precedes_read(env, &waiter.job)))
             && !local_read.needs_listing()
         {
             sometimes!("requests that had waited for pages kept their majority read");
@@ -160,6 +161,7 @@ impl Round {
                     || !env.quorums.has_primary && !commands::is_blind(command, *previous)
             });
             wants_values
+                || RetriedSet::is(env.cx.view, &waiter.job)
                 || matches!(task, Task::Sweep(_))
                 || task.step().is_some_and(Step::reads_values)
                 || env.has_snapshots()
@@ -172,8 +174,16 @@ impl Round {
             keys
         });
         let mut round = Box::<Self>::default();
+        for waiter in waiters.iter().filter(|waiter| waiter.job.is_retry) {
+            round.retries.extend(RetriedSet::of(env.cx.view, &waiter.job));
+        }
         (round.waiters, round.wanted) = (waiters, wanted);
         round
+    }
+
+    /// The plain writes of a key that the round retries.
+    fn retries_of(&self, key: &Key) -> impl Iterator<Item = RetryName> {
+        self.retries.iter().filter(move |retry| retry.key == *key).map(|retry| retry.name)
     }
 
     /// Begins the local read again, if `read` cannot be relied on. Each reason counts once.
