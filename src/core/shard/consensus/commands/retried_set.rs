@@ -110,13 +110,14 @@ pub(crate) fn mark_applied(
     }
 }
 
-/// The result of a first attempt with the fingerprint `rid`, whose value may have been replaced.
+/// The result of a first attempt with the fingerprint `rid`, whose value may have been replaced. It
+/// names the dot of the write-back, which is what a majority will have.
 fn earlier_write(workspace: &Workspace, key: &Key, rid: u64) -> Written {
     let object = workspace.object(key);
     let own = object.entries.iter().find(|entry| entry.rid == rid).map(|entry| entry.dot);
     let siblings = object.visible_count();
     Written {
-        dot: own.unwrap_or_else(|| workspace.last()),
+        dot: workspace.last(),
         existed: siblings > 1,
         context: encode_context(workspace.partition, &own.into_iter().collect()).into(),
         acks_home: 0,
