@@ -9,7 +9,7 @@ use crate::api::{
 };
 use crate::causality::{Object, PartitionClock, decode_context};
 use crate::hash::{Key, PartitionId};
-use crate::limits::CLOCK_SKEW_MS_MAX;
+use crate::limits::{CLOCK_SKEW_MS_MAX, WRITE_TIMEOUT_MS};
 use crate::shard::protocol::consensus::{Job, Registration, Task};
 use crate::shard::protocol::steps::Step;
 use crate::shard::protocol::{Copies, Origin, Seq, Ticket, byte};
@@ -96,6 +96,13 @@ pub(crate) fn submit_keyed(
     let (partition, job) = build_job(cx, origin, request)?;
     submit(cx, (partition, left_ms), job, Continuation::Answer { origin, seen });
     Ok(())
+}
+
+/// Has the log read a key, which deletes it if it has expired. The read gets the time of a write,
+/// because the leader drops the event `expired` of a request that has timed out.
+pub(crate) fn delete_if_expired(cx: &mut Context<'_>, key: Key) -> Result<(), Fault> {
+    let (origin, left_ms) = (cx.nobody(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
+    submit_keyed(cx, origin, Request { left_ms, ..Request::new(Op::Get { key }) })
 }
 
 /// Sends a delete at `local` to the log, which must run it within `left_ms` or not at all.

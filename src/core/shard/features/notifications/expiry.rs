@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Notifier;
-use crate::api::{Cause, Op, Request};
+use crate::api::Cause;
 use crate::hash::{Key, Token};
 use crate::limits::{EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS};
 use crate::marks::sometimes;
@@ -196,8 +196,7 @@ fn examine(cx: &mut Context<'_>, notifier: &mut Notifier, token: Token) {
                 Some(at_ms) if uses_log(cx, &key) => {
                     expiries.overdue.insert(token, at_ms);
                     expiries.due.insert(token, now.unix_ms + RETRY_MS);
-                    let (origin, get) = (cx.nobody(), Request::new(Op::Get { key }));
-                    if log_requests::submit_keyed(cx, origin, get).is_ok() {
+                    if log_requests::delete_if_expired(cx, key).is_ok() {
                         expiries.asked.insert(token, now.mono.plus_ms(RETRY_MS));
                     }
                 }

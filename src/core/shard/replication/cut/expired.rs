@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::{Op, Request};
 use crate::causality::Object;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::CUT_EXPIRED_KEYS_MAX;
@@ -106,11 +105,10 @@ impl Expired {
     }
 }
 
-/// The log deletes an expired value when it reads it. If it fails, a later collect asks again.
+/// If the log fails, a later collect asks again.
 fn delete(cx: &mut Context<'_>, key: Key) {
     cx.cuts.next_deletes = cx.now.mono.plus_ms(RETRY_MS);
-    let origin = cx.nobody();
-    _ = log_requests::submit_keyed(cx, origin, Request::new(Op::Get { key }));
+    _ = log_requests::delete_if_expired(cx, key);
 }
 
 /// The tokens that a collect must examine; `None` if there are too many.
