@@ -134,8 +134,8 @@ fn a_late_sibling_is_a_change_only_if_it_wins_with_another_request() {
         world.publish();
         assert!(world.call(2, Request { level: Consistency::One, ..late }).has_written());
         pass(world, 10);
-        let (attempt, level) = (Attempt::Again, Consistency::Quorum);
-        let retry = Request { attempt, level, ..set("watched", 7) };
+        let retry =
+            Request { level: Consistency::Quorum, attempt: Attempt::Again, ..set("watched", 7) };
         assert!(world.call(0, retry).has_written());
         let watched = watch(world, 0, "k");
         world.cut.clear();

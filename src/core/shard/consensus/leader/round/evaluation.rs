@@ -180,10 +180,10 @@ impl<'a> Evaluation<'a> {
             return Ok(known);
         }
         let retry = RetriedSet::of(env.cx.view, job);
-        if retry.as_ref().is_some_and(|retry| self.workspace.has_stamp(&retry.key)) {
-            return Ok(None);
-        }
         let (command, registration) = match &mut job.task {
+            _ if retry.as_ref().is_some_and(|it| self.workspace.has_stamp(&it.key)) => {
+                return Ok(None);
+            }
             Task::RunBefore(_, at_ms) if env.cx.timestamp().unix_ms() >= *at_ms => {
                 return Err(Fault::TimedOut);
             }
@@ -212,11 +212,8 @@ impl<'a> Evaluation<'a> {
                 unfinished => return Ok(unfinished),
             }
         } else if let Some(result) = self.run_on_pages(env, command, pages) {
-            match result {
-                Ok(reply) => reply,
-                Err(Stop::Aborted(fault)) => Reply::Fault(fault),
-                Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted) => return Ok(None),
-            }
+            let Some(reply) = final_reply(result) else { return Ok(None) };
+            reply
         } else if let Some(retry) = retry {
             retry.run(env.cx, &mut self.workspace, command)
         } else {
@@ -228,10 +225,7 @@ impl<'a> Evaluation<'a> {
             return Err(fault.clone());
         }
         if matches!(reply, Reply::Fault(Fault::Damaged { .. })) {
-            // The page may be that of a later leader, so the ballot must be confirmed once more.
-            self.late_bytes.get_or_insert(0);
-            // A repair replaces a page without the log.
-            env.page_cache.forget(env.partition);
+            self.on_damaged_page(env);
             return Ok(Some(reply));
         }
         if let Some(registration) = registration.filter(|_| is_blocked(&reply)) {
@@ -239,17 +233,30 @@ impl<'a> Evaluation<'a> {
         } else if !blocked.is_empty() && reply.has_written() {
             self.wake_for_writes(env, command.keys(), blocked);
         }
-        if !is_blind
-            && !matches!(&*command, Command::Snapshot(snapshot) if snapshot.ignores_value())
-        {
-            let unwritten = command.keys().filter(|key| !self.workspace.is_written(key));
-            unwritten.for_each(|key| self.seen.insert(key.clone(), ()));
+        if !is_blind {
+            self.note_seen(command);
         }
         if !job.has_session {
             drop_events(&mut reply);
         }
         self.results.remember(job, &reply);
         Ok(Some(reply))
+    }
+
+    /// Notes the keys that a command has only looked at.
+    #[inline]
+    fn note_seen(&mut self, command: &Command) {
+        if !matches!(command, Command::Snapshot(snapshot) if snapshot.ignores_value()) {
+            let unwritten = command.keys().filter(|key| !self.workspace.is_written(key));
+            unwritten.for_each(|key| self.seen.insert(key.clone(), ()));
+        }
+    }
+
+    fn on_damaged_page(&mut self, env: &mut Env<'_, '_>) {
+        // The page may be that of a later leader, so the ballot must be confirmed once more.
+        self.late_bytes.get_or_insert(0);
+        // A repair replaces a page without the log.
+        env.page_cache.forget(env.partition);
     }
 
     /// Also deletes what a committed flush has removed from the keys of the request.
@@ -627,6 +634,15 @@ fn overtakes_blocked_client(task: &Task, blocked: &BlockedClients, now: Mono) ->
 fn defers_result(reply: &Reply, id: Option<RequestId>) -> bool {
     matches!(reply, Reply::Internal(InternalReply::NeedsPartitions(_)))
         && id.is_some_and(RequestId::is_given)
+}
+
+/// The reply to a command on pages, unless it must run again.
+fn final_reply(result: Result<Reply, Stop>) -> Option<Reply> {
+    match result {
+        Ok(reply) => Some(reply),
+        Err(Stop::Aborted(fault)) => Some(Reply::Fault(fault)),
+        Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted) => None,
+    }
 }
 
 fn refuses_only_this_attempt(fault: &Fault) -> bool {
