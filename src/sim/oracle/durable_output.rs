@@ -184,7 +184,10 @@ pub(crate) fn check_acknowledged(
         let any = |has: &dyn Fn(Place, Dot) -> bool| {
             places.clone().filter(|&place| dots.iter().any(|&dot| has(place, dot))).count()
         };
-        let home = any(&|place, dot| truth.is_kept(place, (partition, dot), key));
+        let home = any(&|place, dot| {
+            truth.is_kept(place, (partition, dot), key)
+                || truth.ordered.has_written_back(place, (partition, dot))
+        });
         let kept = any(&|place, dot| is_kept(truth, place, key, (partition, dot)));
         (home, kept)
     };

@@ -70,6 +70,8 @@ pub(crate) struct Ordered {
     votes: BTreeMap<PutId, (PartitionId, Rc<AcceptedEntry>)>,
     /// The dots for which each node has stored a vote, with their keys.
     voted: BTreeMap<(Place, Event), Key>,
+    /// The plain values that each node has stored inside votes, with the dots of those votes.
+    written_back: BTreeMap<(Place, Event), Vec<Dot>>,
     /// For each dot of a log on a key of the causal oracle: its slot, and the vote for it.
     proposals: BTreeMap<Event, (Rc<AcceptedEntry>, PutId)>,
     /// Writes whose clients were told that they took effect.
@@ -191,6 +193,12 @@ impl Ordered {
         self.voted.get(&(place, event)) == Some(key)
     }
 
+    /// Whether the disk of a node has held a plain value in a vote that has been decided.
+    pub(super) fn has_written_back(&self, place: Place, event: Event) -> bool {
+        let mut votes = self.written_back.get(&(place, event)).into_iter().flatten();
+        votes.any(|&dot| self.decided.contains_key(&(event.0, dot)))
+    }
+
     /// The writes of a key for which a disk has held a vote, each with its node.
     pub(crate) fn votes_on(&self, key: &[u8]) -> impl Iterator<Item = (Place, Dot)> {
         let votes = self.voted.iter().filter(move |(_, it)| it.bytes == key);
@@ -248,6 +256,10 @@ pub(super) fn check_vote(truth: &mut GroundTruth, put: PutId) {
             .ordered
             .voted
             .extend(item.dots.iter().map(|&dot| ((place, (partition, dot)), item.key.clone())));
+        for plain in item.object.dots().filter(|dot| !dot.actor.is_log()) {
+            let votes = truth.ordered.written_back.entry((place, (partition, plain)));
+            votes.or_default().extend(&item.dots);
+        }
     }
     let event = (partition, slot.before);
     if slot.before.seq > 0
