@@ -5,8 +5,8 @@
 //! newer. A reserved counter marks the timestamp as backdated, so that reports can show the true
 //! time.
 //!
-//! An older write, whose outcome was unknown, becomes a losing sibling, and no retry of it is
-//! acknowledged. Without this bound, a node that returns after a week could undo that week.
+//! An older write becomes a losing sibling, and neither it nor a retry of it is acknowledged.
+//! Without this bound, a node that returns after a week could undo that week.
 
 use super::{Dot, Entry, Object};
 use crate::bounds::Bound;

@@ -4,10 +4,12 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use super::harness::world::{Faults, World, get, node_id, put};
+use super::redis::say;
 use crate::api::{
     Attempt, BatchKind, Cause, Expiry, Item, Op, Outcome, Reply, Request, RequestId, WriteContext,
 };
 use crate::hash::Key;
+use crate::redis::Value;
 use crate::shard::protocol::{Input, Message, Standing};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -269,6 +271,28 @@ fn a_first_attempt_that_begins_long_after_its_retry_writes_nothing() {
     assert!(!world.table(2, &key()).holds(&key()).ctx.has_retry_markers());
     assert!(world.call(2, attempt(Attempt::First, 7, "first")).has_written());
     assert_all_hold(world, "second");
+}
+
+/// The log has not heard of the clock of node 2, so it backdates its value too little.
+#[test]
+fn a_set_from_a_slow_clock_is_not_acknowledged_below_a_write_of_the_log_that_missed_it() {
+    let world = &mut world(1, 3, 3);
+    let slow = world.place(&key()).1[2];
+    let [one, other] = [(slow + 1) % 3, (slow + 2) % 3];
+    (world.nodes[one].skew_ms, world.nodes[other].skew_ms) = (HOUR_MS, HOUR_MS);
+    world.withheld = Some(Vec::new());
+    let ticket = world.ask(slow, 0, expiring("plain"));
+    deliver(world, |_, _, message| !matches!(message.unfenced().1, Message::Replicate { .. }));
+    let delayed = world.withheld.take().unwrap();
+    world.cut.extend([one, other].map(|node| (node.min(slow), node.max(slow))));
+    assert_eq!(say(world, one, "SETNX k logged"), Value::Integer(1));
+    world.cut.clear();
+    for (from, to, message) in delayed {
+        world.step(to, 0, Input::Peer { from: node_id(from), message });
+    }
+    pass(world, 3_000);
+    let reply = &world.replies[&ticket];
+    assert!(matches!(reply, Reply::Fault(it) if it.outcome() == Outcome::Unknown), "{reply:?}");
 }
 
 #[test]

@@ -1,12 +1,13 @@
-//! Retries of a plain write that is too old to win against the log (`causality/backdating.rs`).
+//! Plain writes that are too old to win against the log (`causality/backdating.rs`).
 //!
-//! A retry spreads the first attempt with its old timestamp. A write of the log may have missed
-//! that attempt and still outrank it, and nothing records what it had seen. So a replica that knows
-//! of such a write, or of a round that may make one, does not count for the retry. Every majority
-//! has such a replica, and the outcome stays unknown.
+//! A retry spreads the first attempt with its old timestamp. A new write is as old if its leader's
+//! clock is far behind and the log has not learned that yet. A write of the log may have missed
+//! either one and still outrank it, and nothing records what it had seen. So a replica that knows
+//! of such a write, or of a round that may make one, does not count for the plain write. Every
+//! majority has such a replica, and the outcome stays unknown.
 
 use crate::api::{Fault, RequestId, Subcode};
-use crate::causality::{Entry, Object, backdated};
+use crate::causality::{Dot, Entry, Object, backdated};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
@@ -24,7 +25,7 @@ pub(crate) fn check(
 ) -> Result<(), Fault> {
     let replaced = done.map(|stamp| Hlc::from_unix_ms(stamp.at_ms));
     let written = newest_attempt(held, request_id).or(replaced);
-    if written.is_none_or(|written| !may_lose(cx, partition, key, held, written)) {
+    if written.is_none_or(|written| !may_lose(cx, partition, key, held.winner(), written)) {
         return Ok(());
     }
     let detail = format!("{} another write, which may have missed it", Subcode::Outdated);
@@ -39,26 +40,41 @@ pub(crate) fn is_outdated(
     item: &ReplicaItem,
     held: &Object,
 ) -> bool {
-    let stamp = item.stamp.filter(|stamp| stamp.id.is_given() && !stamp.in_logged_batch);
-    let written = stamp.and_then(|stamp| newest_attempt(&item.object, stamp.id));
-    written.is_some_and(|written| may_lose(cx, partition, &item.key, held, written))
+    let ReplicaItem { key, object, dots, stamp } = item;
+    let (written, rival) = match stamp {
+        Some(stamp) if stamp.in_logged_batch => return false,
+        Some(stamp) if stamp.id.is_given() => (newest_attempt(object, stamp.id), held.winner()),
+        Some(_) | None => {
+            let is_missed = |it: &&Entry| it.is_backdated() && !object.ctx.covers(it.dot);
+            (new_value(object, dots), held.winner().filter(is_missed))
+        }
+    };
+    written.is_some_and(|written| may_lose(cx, partition, key, rival, written))
+}
+
+/// The timestamp of the plain value that a write with these `dots` has stored.
+#[inline]
+fn new_value(object: &Object, dots: &[Dot]) -> Option<Hlc> {
+    let entry = object.entries.iter().find(|entry| dots.contains(&entry.dot))?;
+    (!entry.dot.actor.is_log() && !entry.is_part()).then_some(entry.hlc)
 }
 
 fn newest_attempt(object: &Object, id: RequestId) -> Option<Hlc> {
     object.entries.iter().filter(|entry| entry.rid == id.mark()).map(|entry| entry.hlc).max()
 }
 
+#[inline]
 fn may_lose(
     cx: &Context<'_>,
     partition: PartitionId,
     key: &Key,
-    held: &Object,
+    rival: Option<&Entry>,
     written: Hlc,
 ) -> bool {
     let outranks = |winner: &Entry| winner.is_backdated() && winner.hlc > written;
     let now = cx.clocks.write.common_time(Hlc::from_unix_ms(cx.own_now.unix_ms), cx.now.mono);
     let may_lose = cx.view.replicas(partition).len() > 1
-        && (held.winner().is_some_and(outranks)
+        && (rival.is_some_and(outranks)
             || written < backdated(now)
                 && cx
                     .partitions
