@@ -119,11 +119,13 @@ fn mint_all(
     }
 }
 
-/// The write of a lone replica, which stores no vote.
+/// The write of a lone replica, which stores no vote. A vote would lack the dot that the replica
+/// gives to its own removals.
 fn without_vote(record: &Record) -> ReplicaItem {
     let mut object = record.object.clone();
     record.removed.iter().chain(&record.dots).for_each(|&dot| object.ctx.raise_to(dot));
-    ReplicaItem { key: record.key.clone(), object, dots: record.dots.to_vec(), stamp: None }
+    let dots = record.dots.iter().copied().filter(|dot| dot.actor.is_log()).collect();
+    ReplicaItem { key: record.key.clone(), object, dots, stamp: None }
 }
 
 /// Whether the causal oracle follows a key. A pipeline's first write may use the log.
