@@ -5,7 +5,7 @@
 //! newer. A reserved counter marks the timestamp as backdated, so that reports can show the true
 //! time.
 //!
-//! An older write becomes a losing sibling, and neither it nor a retry of it is acknowledged.
+//! An older write becomes a losing sibling, so replicas refuse it and its retries (`outdated.rs`).
 //! Without this bound, a node that returns after a week could undo that week.
 
 use super::{Dot, Entry, Object};

@@ -5,6 +5,9 @@
 //! either one and still outrank it, and nothing records what it had seen. So a replica that knows
 //! of such a write, or of a round that may make one, does not count for the plain write. Every
 //! majority has such a replica, and the outcome stays unknown.
+//!
+//! The slow leader cannot make this check by its own clock. So its write can still be lost if it is
+//! the only replica that the log has read among those that acknowledge the write.
 
 use crate::api::{Fault, RequestId, Subcode};
 use crate::causality::{Dot, Entry, Object, backdated};
