@@ -76,6 +76,7 @@ PARTITIONS = 1024
 TIMEOUT_SECONDS = 120
 # The nodes of a new cluster read before each write until they trust their clocks.
 CLOCK_SETTLING_SECONDS = 4
+DISK_SETTLING_SECONDS = 0.3
 ATTEMPTS = 3
 BUDGETS = Path(__file__).with_name("budgets.json")
 # A count may be its budget times the first number, plus the second. Other processors take other
@@ -254,7 +255,15 @@ def count_disk_work(nodes: list[Node], load: Load) -> Row:
             for name, counter in DISK_COUNTERS.items()
         }
 
-    return count_growth(nodes[0], load, totals)
+    def settled_totals() -> Row:
+        """INFO lags behind the disk, and a transaction still writes after its reply."""
+        earlier, later = None, totals()
+        while later != earlier:
+            time.sleep(DISK_SETTLING_SECONDS)
+            earlier, later = later, totals()
+        return later
+
+    return count_growth(nodes[0], load, settled_totals)
 
 
 def count_messages(nodes: list[Node], load: Load) -> Row:
