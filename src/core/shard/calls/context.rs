@@ -302,7 +302,7 @@ impl Context<'_> {
     pub(crate) fn new_request_id(&mut self) -> RequestId {
         // The leader may use the id's time as the write's timestamp, so it must be later than every
         // timestamp that this node has seen.
-        RequestId::of_node(self.clocks.hybrid.tick(self.own_now).unix_ms(), self.random.random())
+        RequestId::of_node(self.tick().unix_ms(), self.random.random())
     }
 }
 

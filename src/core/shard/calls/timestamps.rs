@@ -6,18 +6,26 @@ use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::replica::Duty;
-use crate::time::Hlc;
+use crate::time::{Hlc, Now};
 
 impl Context<'_> {
     /// The timestamp for a write that this shard leads.
     pub(crate) fn timestamp(&mut self) -> Hlc {
-        let hlc = self.clocks.hybrid.tick(self.own_now);
+        let hlc = self.tick();
         if planted(Bug::SetTrustsOwnClock) {
             return hlc;
         }
         let above_all = Hlc(self.partitions.newest_timestamp.0.saturating_add(1));
         let hlc = hlc.max(self.clocks.write.read(self.own_now));
         if self.holds_future_timestamp() { hlc } else { hlc.max(above_all) }
+    }
+
+    /// Advances the hybrid clock. It never lags behind cluster time, by which other replicas refuse
+    /// old writes (`replication/dedup/outdated.rs`).
+    #[inline]
+    pub(super) fn tick(&mut self) -> Hlc {
+        let unix_ms = self.own_now.unix_ms.max(self.now.unix_ms);
+        self.clocks.hybrid.tick(Now { unix_ms, ..self.now })
     }
 
     /// Takes the timestamp of a replicated write. Returns whether it is near the wall clock.

@@ -37,7 +37,7 @@ pub(crate) fn describe_refusal(why: Nack) -> &'static str {
         Nack::CorruptRecord => "has a corrupt record that the request needs",
         Nack::Outranked(_) => "has a later write of the key",
         Nack::NotOwner => "is not a replica of the key in its layout",
-        Nack::Expired => "received the request after its deadline",
+        Nack::Expired => "received the request too late, by its deadline or its timestamp",
         Nack::Stopping => "is shutting down",
         Nack::HintsFull => "has reached its hint limit",
         Nack::AlreadyApplied | Nack::Locked => "has seen an earlier attempt",

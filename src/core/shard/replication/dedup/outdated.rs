@@ -1,13 +1,13 @@
 //! Plain writes that are too old to win against the log (`causality/backdating.rs`).
 //!
-//! A retry spreads the first attempt with its old timestamp. A new write is as old if its leader's
-//! clock is far behind and the log has not learned that yet. A write of the log may have missed
-//! either one and still outrank it, and nothing records what it had seen. So a replica that knows
-//! of such a write, or of a round that may make one, does not count for the plain write. Every
+//! A retry spreads the first attempt with its old timestamp. A write of the log may have missed it
+//! and still outrank it, and nothing records what that write had seen. So a replica that knows of
+//! such a write, or of a round that may make one, does not count for the plain write. Every
 //! majority has such a replica, and the outcome stays unknown.
 //!
-//! The slow leader cannot make this check by its own clock. So its write can still be lost if it is
-//! the only replica that the log has read among those that acknowledge the write.
+//! A new write is as old if its leader has started with a slow clock, and has yet to learn cluster
+//! time. That leader cannot make the check, and may be the only replica that knows of the round. So
+//! no other replica counts for such a write, whatever it knows of the log.
 
 use crate::api::{Fault, RequestId, Subcode};
 use crate::causality::{Dot, Entry, Object, backdated};
@@ -44,15 +44,24 @@ pub(crate) fn is_outdated(
     held: &Object,
 ) -> bool {
     let ReplicaItem { key, object, dots, stamp } = item;
-    let (written, rival) = match stamp {
+    let (written, rival, is_new) = match stamp {
         Some(stamp) if stamp.in_logged_batch => return false,
-        Some(stamp) if stamp.id.is_given() => (newest_attempt(object, stamp.id), held.winner()),
+        Some(stamp) if stamp.id.is_given() => {
+            let owned = cx.partitions.owned(partition);
+            let is_known = owned.is_some_and(|owned| owned.clock().contains(stamp.dot));
+            (newest_attempt(object, stamp.id), held.winner(), !is_known)
+        }
         Some(_) | None => {
             let is_missed = |it: &&Entry| it.is_backdated() && !object.ctx.covers(it.dot);
-            (new_value(object, dots), held.winner().filter(is_missed))
+            (new_value(object, dots), held.winner().filter(is_missed), true)
         }
     };
-    written.is_some_and(|written| may_lose(cx, partition, key, rival, written))
+    written.is_some_and(|written| {
+        is_new
+            && written < backdated(Hlc::from_unix_ms(cx.now.unix_ms))
+            && cx.view.orders_writes(key)
+            || may_lose(cx, partition, key, rival, written)
+    })
 }
 
 /// The timestamp of the plain value that a write with these `dots` has stored.
@@ -83,6 +92,6 @@ fn may_lose(
                     .partitions
                     .owned(partition)
                     .is_some_and(|owned| owned.has_open_round(key.token)));
-    sometimes!("a retry was too old to be ordered with the log", may_lose);
+    sometimes!("a write was too old to be ordered with the log", may_lose);
     may_lose
 }

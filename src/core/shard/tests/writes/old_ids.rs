@@ -175,9 +175,10 @@ fn an_old_retry_is_acknowledged_unless_the_log_may_have_missed_it() {
             world.cut.clear();
             world.publish();
             // At first only the other replicas know of the increment, and then the leader too.
-            for _ in 0..2 {
+            // Until the first attempt has spread, they cannot tell it from a slow clock's write.
+            for has_spread in [false, true] {
                 let reply = world.call(0, again(&old));
-                assert_eq!(reply.has_written(), !is_incremented, "{reply:?}");
+                assert_eq!(reply.has_written(), has_spread && !is_incremented, "{reply:?}");
                 let shown = if is_incremented { "1" } else { "100" };
                 assert_eq!(values(world.call(0, get(&key())))[0], shown.as_bytes());
                 pass(&mut world, 5_000);
