@@ -501,7 +501,7 @@ pub const CONTENT_CHECK_PAUSE_MS: u64 = 5_000;
 
 /// Requests that share one entry of a partition's consensus log.
 pub const LOG_SLOT_REQUESTS_MAX: usize = 1_024;
-/// Bytes of keys and values after which an entry takes no further request.
+/// Bytes of keys and values after which an entry takes no request for a further key.
 pub const LOG_SLOT_BYTES: usize = 1024 * 1024;
 /// Requests that wait at the leader of one consensus log. More are refused with `overloaded`.
 pub const LOG_QUEUE_REQUESTS_MAX: usize = 65_536;

@@ -77,7 +77,7 @@ pub const NAMES: &[&str] = &[
     "a late write was applied after no replica reported it",
     "a late write had been applied by another replica",
     "a request id was too old to lead its write",
-    "a retry was too old to be ordered with the log",
+    "a write was too old to be ordered with the log",
     "a replica could not confirm that an old write was new",
     "a request id was dropped from a full table",
     "a request id expired",
@@ -266,6 +266,7 @@ pub const NAMES: &[&str] = &[
     "a replica requested a ballot for a pending log entry",
     "a stopping node handed a log over",
     "a full node handed a log over",
+    "a log followed its requests to another replica",
     "a node with a stalled disk handed a log over",
     "a secondary stood for election after a failure",
     // Search.

@@ -586,7 +586,9 @@ impl Features {
     /// Runs the logs that have something to do, until none has.
     fn run_consensus(&mut self, cx: &mut Context<'_>) {
         self.consensus.wake_torn(cx);
-        while self.consensus.has_work() {
+        // The reply to a transaction leaves before the next turn applies it in its partitions.
+        let commits = cx.spanning.commits;
+        while self.consensus.has_work() && cx.spanning.commits == commits {
             while let Some(partition) = self.consensus.take_due() {
                 for (from, message) in self.consensus.run(cx, &mut self.anti_entropy, partition) {
                     self.on_settled(cx, from, message);

@@ -46,9 +46,9 @@ fn many_other_watches_and_deletes_neither_fail_a_watch_nor_hide_a_change() {
 #[test]
 fn a_new_leader_that_cannot_tell_returns_an_error_and_applies_nothing() {
     let mut world = cluster(3, 1, 16);
-    let watched = watch(&mut world, 0, "k");
-    say(&mut world, 0, "INCR {k}other");
     let leader = world.place(&Key::plain("k")).1[0];
+    let watched = watch(&mut world, leader, "k");
+    say(&mut world, leader, "INCR {k}other");
     world.crash(leader);
     world.publish();
     pass(&mut world, 2_000);

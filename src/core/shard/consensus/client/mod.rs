@@ -305,10 +305,13 @@ impl Submission {
 
     /// The replica to ask. At least one can be reached.
     fn choose(&mut self, cx: &Context<'_>, client: &LogClient, quorums: &Quorums<'_>) -> NodeId {
-        let me = cx.view.me().filter(|_| quorums.has_primary);
         // A slow node has probably handed its logs off. If not, another replica names it.
         let is_slow = |node: &NodeId| cx.view.is_slow(*node) && !quorums.has_primary;
         let leader = client.leaders.get(self.partition).copied();
+        // The replica that needs a log first leads it (`leader/demand.rs`). All replicas nudge at
+        // the same time, and would outbid each other.
+        let is_first = leader.is_none() && matches!(self.continuation, Continuation::Answer { .. });
+        let me = cx.view.me().filter(|me| quorums.has_primary || is_first && !is_slow(me));
         let leader = leader.filter(|node| self.attempts > 0 || !is_slow(node));
         let is_usable = |node: &NodeId| quorums.current.contains(node) && cx.view.reaches(*node);
         if let Some(me) = me.filter(|me| is_usable(me) && self.redirects(client, quorums)) {
@@ -317,8 +320,8 @@ impl Submission {
         if let Some(leader) = leader.filter(|node| is_usable(node) && !self.avoid.contains(node)) {
             return leader;
         }
-        // The coordinators of a site try the replicas in the same order, so they agree on a leader.
-        // Their own site comes first, so the site that first uses a partition gets its leader.
+        // After a failure the coordinators of a site try the replicas in the same order, so they
+        // agree on a leader. Their own site comes first.
         let replicas = quorums.current.iter().copied();
         let near = replicas.clone().filter(|node| cx.view.is_near(*node) && !is_slow(node));
         let mut usable = leader.into_iter().chain(me).chain(near).chain(replicas).filter(is_usable);

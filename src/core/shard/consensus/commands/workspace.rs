@@ -39,6 +39,8 @@ const ITEM_BYTES: usize = 48;
 const DOT_BYTES: usize = 13;
 /// This many bytes always fit into the part of the reserve that is kept for deletes.
 const DELETES_BYTES: usize = 2 * 1024 * 1024;
+/// Copying this many bytes counts as one step.
+const COPY_STEP_BYTES: usize = 32;
 
 /// What one command does to its keys.
 pub(super) type Effects = SmallVec<[(Key, Effect); 1]>;
@@ -416,11 +418,21 @@ impl Workspace {
         if entry.is_expired(self.unix_ms) {
             return self.remove(key, true);
         }
-        (self.adds, self.bytes) = (true, self.bytes + entry.payload.len());
+        // An entry has only the last value of a key, so the earlier ones cost only their copying.
+        let earlier = self.own_value_bytes(key);
+        self.steps += (earlier / COPY_STEP_BYTES) as u64;
+        (self.adds, self.bytes) = (true, self.bytes.saturating_sub(earlier) + entry.payload.len());
         let expiry_ms = entry.expiry_ms;
         let dot = self.replace(key, Some(entry));
         self.deletions.on_value(dot, expiry_ms);
         dot
+    }
+
+    /// The length of the value that an earlier command of this round has given a key.
+    fn own_value_bytes(&self, key: &Key) -> usize {
+        let Some(last) = self.written.get(key).and_then(|dots| dots.last()) else { return 0 };
+        let own = self.object(key).entries.iter().find(|entry| entry.dot == *last);
+        own.map_or(0, |entry| entry.payload.len())
     }
 
     /// Deletes a key. WATCH notices that if the key had a value, or `was_set` by the same command.

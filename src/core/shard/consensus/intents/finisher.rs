@@ -33,6 +33,9 @@ const UNREACHABLE_MS: u64 = 250;
 const PLACEHOLDER_ROUNDS: u64 = 3;
 /// How long a decision stays, in milliseconds. It locks nothing, and a busy log drops it for free.
 const DECISION_MS: u64 = 3_000;
+/// Decisions are dropped together at this interval, in milliseconds, so that they share an fsync.
+/// Otherwise they would keep the disks of a quiet cluster busy, and requests would wait behind them.
+const DECISION_SWEEP_MS: u64 = 2_000;
 /// The decision of a large transaction stays this many milliseconds for each partition, because its
 /// coordinator resolves a few partitions at a time.
 const PARTICIPANT_MS: u64 = 40;
@@ -151,7 +154,7 @@ impl Watch {
     ) {
         let (now, view, distance_ms) = (cx.now.mono, cx.view, distance_ms(cx));
         let before = view.replicas(partition).iter().take_while(|&&node| !view.is_me(node));
-        let turn_ms = TURN_MS * before.filter(|&&node| view.reaches(node)).count() as u64;
+        let turn = before.filter(|&&node| view.reaches(node)).count() as u64;
         let intents = ledger
             .intents
             .iter()
@@ -170,7 +173,12 @@ impl Watch {
             {
                 schedule.orphaned.get_or_insert(now);
             }
-            let due = schedule.orphaned.unwrap_or(until).min(until).plus_ms(turn_ms);
+            let due = if intent.is_some() {
+                schedule.orphaned.unwrap_or(until).min(until).plus_ms(turn * TURN_MS)
+            } else {
+                let sweep = until.ms_since(Mono(0)).div_ceil(DECISION_SWEEP_MS);
+                Mono(0).plus_ms((sweep + 2 * turn) * DECISION_SWEEP_MS)
+            };
             if due <= now && schedule.next_try <= Some(now) {
                 match tries.add(cx, id, partition, intent) {
                     Added::NoRoom => {}

@@ -1,6 +1,7 @@
-//! How a leader that is [unfit](Unfit) hands its log to another replica.
+//! How a leader hands its log to another replica, because it is [unfit](Unfit) or because that
+//! replica sends the requests (`demand.rs`).
 //!
-//! A leader leaves only if the others form a healthy majority without it; otherwise it is still
+//! An unfit leader leaves only if the others form a healthy majority without it; otherwise it is still
 //! the best leader for reads and deletes. It first finishes the entry in flight, so that no outcome
 //! becomes unknown. Then it names the most advanced replica as its successor, which need not wait
 //! for a timeout. Source: leadership transfer in Ongaro, "Consensus: Bridging Theory and Practice".
@@ -13,6 +14,7 @@
 //! or script first, so one that only reads, deletes or removes members succeeds. Changing an expiry
 //! needs disk space but no memory.
 
+use super::demand::Demand;
 use super::proposer::{Member, Proposer, Term};
 use crate::causality::NodeId;
 use crate::limits::LOG_DISK_STALL_MS;
@@ -40,6 +42,7 @@ pub(super) struct Handoff {
     leaves_by: Option<Mono>,
     /// The replica that must take over at once.
     yields_to: Option<NodeId>,
+    pub(super) demand: Demand,
 }
 
 /// The leader's unfinished work.
@@ -47,6 +50,8 @@ pub(super) struct Handoff {
 pub(super) struct Workload {
     pub(super) has_requests: bool,
     pub(super) has_replies: bool,
+    /// Whether a client relies on what only this leader remembers.
+    pub(super) has_observers: bool,
     /// Whether a large script is running, which can look like a stalled disk.
     pub(super) is_busy: bool,
 }
@@ -72,21 +77,44 @@ impl Handoff {
             unfit = None;
         }
         let successor = unfit.and_then(|unfit| successor(env, proposer, unfit, work));
-        let Some((unfit, successor)) = unfit.zip(successor) else {
+        let Some(successor) = successor.or_else(|| self.favourite(env, proposer, work)) else {
             self.leaves_by = None;
             return None;
         };
         let leaves_by =
             *self.leaves_by.get_or_insert(env.now().plus_ms(FINISH_MS + 2 * env.round_trip_ms()));
         let is_finished = proposer.phase() != Some(Phase::Proposed) && !work.has_replies;
-        let is_stalled = matches!(unfit, Unfit::Stalled(_));
+        let is_stalled = matches!(unfit, Some(Unfit::Stalled(_)));
         if !is_finished && !is_stalled && env.now() < leaves_by {
             return None;
         }
-        sometimes!("a stopping node handed a log over", unfit == Unfit::Stopping);
-        sometimes!("a full node handed a log over", unfit == Unfit::Full);
+        if !is_finished && unfit.is_none() {
+            (self.leaves_by, self.demand.favourite) = (None, None);
+            return None;
+        }
+        sometimes!("a log followed its requests to another replica", unfit.is_none());
+        sometimes!("a stopping node handed a log over", unfit == Some(Unfit::Stopping));
+        sometimes!("a full node handed a log over", unfit == Some(Unfit::Full));
         sometimes!("a node with a stalled disk handed a log over", is_stalled);
         Some(successor)
+    }
+
+    /// The replica that the requests ask for, if a handoff to it would disturb nobody.
+    fn favourite(&self, env: &Env<'_, '_>, proposer: &Proposer, work: Workload) -> Option<NodeId> {
+        let (view, term) = (env.cx.view, &proposer.term);
+        let (node, entry) = self.demand.favourite.zip(proposer.newest_entry())?;
+        let member = term.member(node);
+        let is_able = env.quorums.current.contains(&node)
+            && member.status == VoterStatus::Voter
+            && (member.has_accepted(entry) || member.applied >= entry.head.before.seq)
+            && !view.is_slow(node)
+            && !term.is_full(env, node);
+        let is_calm = !work.has_observers
+            && !work.is_busy
+            && env.unfit().is_none()
+            && env.quorums.allows_shortcuts()
+            && env.quorums.members().all(|node| view.reaches(node));
+        (is_able && is_calm).then_some(node)
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -94,7 +122,7 @@ impl Handoff {
     }
 
     pub(super) fn is_under_way(&self) -> bool {
-        self.is_leaving() || self.yields_to.is_some()
+        self.is_leaving() || self.yields_to.is_some() || self.demand.favourite.is_some()
     }
 
     /// Whether requests stay queued, because a successor may soon run them.

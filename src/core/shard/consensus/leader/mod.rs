@@ -13,6 +13,7 @@
 
 mod alone;
 mod campaign;
+mod demand;
 mod former;
 mod guard;
 mod handoff;
@@ -148,6 +149,10 @@ impl Leader {
         if self.next_sweep <= env.now() && !self.has_requests() {
             self.next_sweep = env.now().plus_ms(POLL_MS);
         }
+        if !env.quorums.has_primary && !env.quorums.is_single() && !env.cx.view.has_sites() {
+            let from = waiter.caller.node;
+            self.handoff.demand.on_request(from, env.me, env.quorums.current, env.now());
+        }
         self.requests.submit(env, waiter);
     }
 
@@ -221,7 +226,7 @@ impl Leader {
         is_late
     }
 
-    /// Whether a handoff has begun, or a successor was named.
+    /// Whether a handoff has begun, or another replica should lead.
     pub(super) fn has_handoff(&self) -> bool {
         self.handoff.is_under_way()
     }
@@ -231,6 +236,7 @@ impl Leader {
         let workload = Workload {
             has_requests: self.has_requests(),
             has_replies: !self.replies.is_empty(),
+            has_observers: self.requests.has_observers(),
             is_busy: self.requests.large_scripts.is_busy(env.now()),
         };
         let successor = self.handoff.advance(env, &self.proposer, workload);

@@ -50,6 +50,12 @@ fn a_full_candidate_that_is_behind_yields_to_a_replica_that_is_not() {
 fn a_request_that_timed_out_keeps_the_next_one_from_the_silent_replica() {
     let faults = Faults { delay_us: 40_000, sync_us: 200, ..Faults::default() };
     let mut world = World::new(1, 3, 2, 3, 1, faults);
+    for node in [0, 2] {
+        let ticket = world.ask(node, 1, Request { left_ms: 1_525, ..increment() });
+        while !world.replies.contains_key(&ticket) {
+            assert!(world.step_once());
+        }
+    }
     world.cut.extend([(0, 1), (0, 2)]);
     let replies = [(); 2].map(|()| {
         let ticket = world.ask(2, 1, Request { left_ms: 1_525, ..increment() });

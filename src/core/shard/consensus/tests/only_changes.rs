@@ -1,8 +1,12 @@
 //! What a log neither sends nor stores: deletes of absent keys, and unchanged values.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::api::{Attempt, Condition};
-use crate::shard::tests::harness::world::delete;
+use crate::shard::protocol::Input;
+use crate::shard::protocol::consensus::Body;
+use crate::shard::tests::harness::world::{delete, node_id};
 
 fn large() -> String {
     "v".repeat(10_000)
@@ -48,6 +52,29 @@ fn a_delete_of_an_absent_key_is_written_only_if_it_has_more_to_do() {
     ] {
         assert!(is_written(&mut world, request.clone()), "{request:?}");
     }
+}
+
+#[test]
+fn concurrent_edits_of_a_large_string_share_an_entry() {
+    let mut world = settled_world(1);
+    let (value, expiry, condition) = (vec![0; 2 << 20].into(), Expiry::Never, Condition::Always);
+    world.call(0, through_log(Command::Set { key: counter(), value, expiry, condition }));
+    pass(&mut world, 100);
+    world.withheld = Some(Vec::new());
+    let append = || Command::Append { key: counter(), suffix: "x".into(), bytes_max: u64::MAX };
+    let tickets: Vec<_> = (0..8).map(|_| world.ask(0, 0, through_log(append()))).collect();
+    let mut entries = BTreeSet::new();
+    while !tickets.iter().all(|ticket| world.replies.contains_key(ticket)) {
+        pass(&mut world, 1);
+        for (from, to, message) in world.withheld.replace(Vec::new()).unwrap() {
+            if let Some(Body::Decided(id)) = message.as_consensus().map(|it| &it.body) {
+                entries.insert(id.index);
+            }
+            world.step(to, 0, Input::Peer { from: node_id(from), message });
+        }
+    }
+    assert!(tickets.iter().all(|ticket| world.replies[ticket].has_written()));
+    assert!(entries.len() <= 2, "{entries:?}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::api::transaction::{Listing, Wait};
 use crate::api::{Command, Fault, InternalReply, Reply, RequestId, Rerun, Transaction};
 use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
-use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
 use crate::ordering::SmallMap;
 use crate::planted::{Bug, planted};
@@ -114,9 +114,13 @@ impl<'a> Evaluation<'a> {
         self.workspace.is_unguarded = true;
     }
 
-    /// Whether the entry and the turn have room for another request.
-    pub(crate) fn takes_more(&self) -> bool {
-        self.workspace.bytes() < LOG_SLOT_BYTES && self.workspace.steps < TURN_STEPS
+    /// Whether the entry and the turn have room for another request. One that changes only written
+    /// keys hardly adds to the entry, so the edits of a large string share one.
+    pub(crate) fn takes(&self, Waiter { job, .. }: &Waiter) -> bool {
+        let bytes = self.workspace.bytes();
+        let adds_keys = || job.task.keys().any(|key| !self.workspace.is_written(key));
+        self.workspace.steps < TURN_STEPS
+            && (bytes < LOG_SLOT_BYTES || bytes < BATCH_BYTES_MAX && !adds_keys())
     }
 
     /// Charges the work to the shard's turn. Returns the leader's deletes, including the new ones.

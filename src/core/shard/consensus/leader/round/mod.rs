@@ -219,7 +219,7 @@ impl Round {
         if matches!(check, Check::Majority(_)) && self.guard.is_none() && env.names_rounds() {
             evaluation.keep_to_declared_keys();
         }
-        while evaluation.takes_more()
+        while waiters.as_slice().first().is_some_and(|next| evaluation.takes(next))
             && let Some(waiter) = waiters.next()
         {
             let Some(mut waiter) = requests.take_turn(waiter, env.now()) else { continue };
