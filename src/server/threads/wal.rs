@@ -9,6 +9,9 @@
 //! groups had (a commit delay). The last group alone is a poor estimate: when a node coordinates
 //! some writes and replicates others, large and small groups alternate.
 //!
+//! With more nodes or shards, the same puts arrive in more and smaller batches. So the delay is
+//! repeated while batches keep coming, which they do not for a lone client.
+//!
 //! If writes are acknowledged before the fsync, the hand-over (a wake-up each way) costs more than
 //! the write. A shard then drives the WAL itself, provided the WAL is free and nothing is queued.
 //! With `always` it does so only if it [may fsync inline](super::inline_fsync).
@@ -42,8 +45,10 @@ const REMEMBERED_PERCENT: usize = 97;
 const GATHERING_TIMES: u32 = 2;
 /// Added to that multiple for each other replica, because clients also wait for its WAL.
 const GATHERING_TIMES_PER_REPLICA: u32 = 3;
-/// The absolute cap on the commit delay: a client's round trip within one data centre.
+/// The absolute cap on one commit delay: a client's round trip within one data centre.
 const GATHERING_MAX: Duration = Duration::from_millis(1);
+/// A group gets at most one delay for every two peers or shards, and at most this many.
+const DELAYS_MAX: usize = 6;
 
 /// The WAL thread's mailbox.
 #[derive(Debug, Default)]
@@ -192,13 +197,17 @@ impl WalQueue {
         waiting.queued.clear();
     }
 
-    /// Blocks until `puts` puts are queued, the thread is woken, or the timeout passes.
-    fn gather(&self, puts: usize, max_wait: Duration) {
+    /// Blocks until `puts` puts are queued, the thread is woken, or the timeout passes. Returns
+    /// whether another delay is worthwhile: puts are still lacking, and several batches have come.
+    fn gather(&self, puts: usize, max_wait: Duration) -> bool {
         let mut waiting = self.waiting();
         waiting.wanted = puts;
+        let before = waiting.queued.len();
         let is_short = |waiting: &mut Waiting| !waiting.is_enough() && !waiting.is_woken;
         let waited = self.wakeup.wait_timeout_while(waiting, max_wait, is_short);
-        waited.unwrap_or_else(PoisonError::into_inner).0.wanted = 0;
+        let (mut waiting, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        waiting.wanted = 0;
+        wait.timed_out() && waiting.queued.len() >= before + 2
     }
 
     /// Blocks until a message is queued, the thread is woken, the timeout passes, or the node
@@ -296,7 +305,12 @@ pub(crate) fn run(shared: &Arc<Shared>, open: OpenWal, elsewhere: Sender<(IoId, 
         if expected > 1 && shared.config.durability == Durability::Always {
             let took = Duration::from_micros(shared.clock.mono().0 - began.0);
             let times = GATHERING_TIMES + GATHERING_TIMES_PER_REPLICA * other_replicas(shared);
-            shared.wal.gather(expected, (took * times).min(GATHERING_MAX));
+            let senders = shared.view.borrow().members.len() + shared.shards.len() - 1;
+            for _ in 0..(senders / 2).clamp(1, DELAYS_MAX) {
+                if !shared.wal.gather(expected, (took * times).min(GATHERING_MAX)) {
+                    break;
+                }
+            }
         }
         shared.wal.wait(shared, max_wait);
     }
@@ -360,6 +374,15 @@ mod tests {
         assert_eq!([40, 10, 40, 1].map(|puts| expected.after(puts)), [36, 34, 36, 0]);
         let later: Vec<usize> = (0..100).map(|_| expected.after(10)).collect();
         assert_eq!(later.last(), Some(&9));
+    }
+
+    #[test]
+    fn a_delay_is_not_repeated_without_new_batches() {
+        let queue = WalQueue::default();
+        for _ in 0..3 {
+            queue.put_control(Vec::new());
+        }
+        assert!(!queue.gather(9, Duration::ZERO));
     }
 
     /// Regression: a node that refused its cluster took half a minute to exit, waiting for a WAL
