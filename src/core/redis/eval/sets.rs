@@ -17,6 +17,7 @@ use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
 /// The steps for bringing a member into order with those of another set.
 const MERGE_STEPS: u64 = 16;
+const ALL_RANKS: Range<usize> = 0..usize::MAX;
 
 /// How sets are combined.
 #[derive(Clone, Copy)]
@@ -70,7 +71,9 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
 ];
 
 fn members(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
-    Ok(Value::Set(names(keyspace, &arguments.key(1)?)?.into_iter().map(Value::Bulk).collect()))
+    Ok(Value::Set(
+        names(keyspace, &arguments.key(1)?, ALL_RANKS)?.into_iter().map(Value::Bulk).collect(),
+    ))
 }
 
 fn contains(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
@@ -173,16 +176,23 @@ fn count_intersection(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> 
         }
         limit = arguments.number(index + 1).ok_or_else(|| error("LIMIT can't be negative"))?;
     }
-    let count = combine(keyspace, (arguments, 2..2 + keys), Operator::Intersection)?.len();
-    Ok(Value::count(if limit == 0 { count } else { count.min(limit) }))
+    let sets = operands(keyspace, (arguments, 2..2 + keys), Operator::Intersection)?;
+    let limit = if limit == 0 { usize::MAX } else { limit };
+    // Ever longer parts of the smallest set are looked up, until the limit is reached.
+    let (mut count, mut ranks) = (0, 0..limit);
+    while count < limit && ranks.start < sets[0].0 {
+        count += combine_part(keyspace, &sets, ranks.clone(), Operator::Intersection)?.len();
+        ranks = ranks.end..ranks.end.saturating_mul(4);
+    }
+    Ok(Value::count(count.min(limit)))
 }
 
-/// Combines the sets that these arguments name, in ascending order. An absent one is empty.
-fn combine(
+/// The sets that these arguments name, with their lengths. An absent one is empty.
+fn operands(
     keyspace: &mut Keyspace<'_>,
     (arguments, indexes): (Arguments<'_>, Range<usize>),
     operator: Operator,
-) -> Result<Vec<Bytes>, Refusal> {
+) -> Result<Vec<(usize, Key)>, Refusal> {
     let mut sets = Vec::new();
     for index in indexes {
         let key = arguments.key(index)?;
@@ -191,11 +201,31 @@ fn combine(
     if matches!(operator, Operator::Intersection) {
         sets.order_by_key(|&(length, _)| length);
     }
-    let (mut members, meter) = (names(keyspace, &sets[0].1)?, keyspace.meter());
+    Ok(sets)
+}
+
+/// Combines the sets that these arguments name, in ascending order.
+fn combine(
+    keyspace: &mut Keyspace<'_>,
+    arguments: (Arguments<'_>, Range<usize>),
+    operator: Operator,
+) -> Result<Vec<Bytes>, Refusal> {
+    let sets = operands(keyspace, arguments, operator)?;
+    combine_part(keyspace, &sets, ALL_RANKS, operator)
+}
+
+/// Like `combine`, with only some `ranks` of the first set.
+fn combine_part(
+    keyspace: &mut Keyspace<'_>,
+    sets: &[(usize, Key)],
+    ranks: Range<usize>,
+    operator: Operator,
+) -> Result<Vec<Bytes>, Refusal> {
+    let (mut members, meter) = (names(keyspace, &sets[0].1, ranks)?, keyspace.meter());
     for (length, key) in &sets[1..] {
         if matches!(operator, Operator::Union) {
             meter.spend(MERGE_STEPS * *length as u64)?;
-            members.append(&mut names(keyspace, key)?);
+            members.append(&mut names(keyspace, key, ALL_RANKS)?);
             continue;
         }
         members = keyspace.open(key, Set, |set| {
@@ -212,10 +242,15 @@ fn combine(
     Ok(members)
 }
 
-fn names(keyspace: &mut Keyspace<'_>, key: &Key) -> Result<Vec<Bytes>, Refusal> {
+fn names(
+    keyspace: &mut Keyspace<'_>,
+    key: &Key,
+    ranks: Range<usize>,
+) -> Result<Vec<Bytes>, Refusal> {
     let meter = keyspace.meter();
     keyspace.open(key, Set, |set| {
-        let names: Vec<Bytes> = set.all(MEMBERS)?.into_iter().map(|(name, _)| name).collect();
+        let names: Vec<Bytes> =
+            set.range(MEMBERS, ranks)?.into_iter().map(|(name, _)| name).collect();
         meter.spend_on(names.iter().map(Bytes::len).sum())?;
         Ok(names)
     })

@@ -296,10 +296,20 @@ fn a_set_from_a_slow_clock_is_not_acknowledged_below_a_write_of_the_log_that_mis
 }
 
 #[test]
+fn a_set_from_a_slow_clock_is_not_acknowledged_if_only_its_leader_knows_of_the_round() {
+    let world = &mut world(1, 3, 3);
+    let [leader, other, slow] = world.place(&key()).1[..] else { panic!("there are three") };
+    (world.nodes[leader].skew_ms, world.nodes[other].skew_ms) = (HOUR_MS, HOUR_MS);
+    world.cut.insert((leader.min(slow), leader.max(slow)));
+    let reply = world.call(slow, expiring("plain"));
+    assert!(matches!(&reply, Reply::Fault(it) if it.outcome() == Outcome::Unknown), "{reply:?}");
+}
+
+#[test]
 fn a_hot_key_starves_no_reader_and_no_writer() {
     for seed in 0..2 {
         let mut world = world(seed, 3, 3);
-        world.nodes[0].skew_ms = HOUR_MS * (seed % 2);
+        world.nodes[0].skew_ms = 30_000 * (seed % 2);
         let mut tickets = Vec::new();
         for number in 0..160 {
             let request = if number % 4 == 0 { get(&key()) } else { set(number) };
@@ -381,7 +391,7 @@ fn a_run_that_loses_on_one_key_is_withdrawn_and_becomes_a_transaction() {
         let mut world = world_of_runs(seed, shards);
         assert!(world.call(2, run("old")).has_written());
         pass(&mut world, 5);
-        (world.nodes[0].skew_ms, world.loses_syncs) = (HOUR_MS, true);
+        (world.nodes[0].skew_ms, world.loses_syncs) = (30_000, true);
         world.cut.insert((0, 2));
         assert!(world.call(0, put(&keys()[2], "fast", WriteContext::Known)).has_written());
         pass(&mut world, 5);
@@ -392,6 +402,28 @@ fn a_run_that_loses_on_one_key_is_withdrawn_and_becomes_a_transaction() {
         pass(&mut world, 5_000);
         for node in 0..3 {
             assert_eq!(shown_run(&mut world, node), "new");
+        }
+    }
+}
+
+#[test]
+fn a_run_with_ttls_needs_no_log_unless_its_leader_has_missed_a_value() {
+    for has_missed in [false, true] {
+        let mut world = world_of_runs(1, 2);
+        world.loses_syncs = true;
+        world.cut.extend(has_missed.then_some((0, 2)));
+        assert!(world.call(0, put(&keys()[2], "old", WriteContext::Known)).has_written());
+        pass(&mut world, 5);
+        world.cut.clear();
+        let mut request = run("new");
+        let Op::Batch { items, .. } = &mut request.op else { unreachable!() };
+        items.iter_mut().for_each(|item| item.expiry = Expiry::After(HOUR_MS));
+        assert!(world.call(2, request).has_written());
+        pass(&mut world, 500);
+        for node in 0..3 {
+            let object = world.table(node, &keys()[2]).holds(&keys()[2]);
+            let [entry] = &object.entries[..] else { panic!("{object:?}") };
+            assert_eq!((entry.expiry_ms > 0, entry.dot.actor.is_log()), (true, has_missed));
         }
     }
 }

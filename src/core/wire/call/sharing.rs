@@ -28,8 +28,6 @@ pub(in crate::wire) struct Share {
     pub(in crate::wire) role: Role,
     /// Whether a Redis transaction cannot stand in for its request.
     pub(in crate::wire) needs_own_request: bool,
-    /// Whether the cluster has one node.
-    pub(in crate::wire) is_alone: bool,
     /// The longest run that it may begin.
     pub(in crate::wire) commands_max: usize,
 }
@@ -117,8 +115,7 @@ impl Call {
         let is_long =
             order != Order::ByKey && (role == Role::Set || target.bucket.is_single_partition());
         let commands_max = if is_long { ORDERED_RUN_COMMANDS_MAX } else { RUN_COMMANDS_MAX };
-        let is_alone = layout.roles.len() == 1;
-        Some(Share { target, role, needs_own_request, is_alone, commands_max })
+        Some(Share { target, role, needs_own_request, commands_max })
     }
 
     /// Its role among calls that are ordered only by their keys.

@@ -1,8 +1,8 @@
 //! Runs of plain `SET`s, which are sent as one plain write and need no log.
 //!
 //! Of each key only the last value is written: as a `SET` if the run has one key, and otherwise as
-//! a batch, which is atomic at `strict`. A batch has no TTLs, unless the node is alone. A `GET` of
-//! a key that the run has set is answered with that value, once the write has succeeded.
+//! a batch, which is atomic at `strict`. A `GET` of a key that the run has set is answered with
+//! that value, once the write has succeeded.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::Pipeline;
 use super::runs::{Form, Run};
-use crate::api::{BatchKind, Expiry, Item, Op, Reply, Request};
+use crate::api::{BatchKind, Item, Op, Reply, Request};
 use crate::hash::Key;
 use crate::limits::RUN_BYTES_MAX;
 use crate::redis::{Evaluated, Value};
@@ -28,7 +28,7 @@ pub(super) struct Sets<'a> {
 impl Pipeline {
     /// The `SET`s that begin with a runnable call.
     pub(super) fn sets_from(&self, first: u64, terms: Share) -> Sets<'_> {
-        let (mut sets, mut bytes, mut has_ttl) = (Sets::default(), 0, false);
+        let (mut sets, mut bytes) = (Sets::default(), 0);
         let fits = |share: Share| {
             share.target == terms.target && matches!(share.role, Role::Set | Role::Get)
         };
@@ -39,12 +39,10 @@ impl Pipeline {
                 let [request] = entry.call.requests() else { return false };
                 let Some(key) = request.op.key() else { return false };
                 let earlier = sets.last.get(key).map(|it| &it.op);
-                let role = if let Op::Put { expiry, .. } = request.op {
-                    has_ttl |= expiry != Expiry::Never;
+                let role = if matches!(request.op, Op::Put { .. }) {
                     let is_batch = sets.last.len() + usize::from(earlier.is_none()) > 1;
-                    let may_batch = entry.is_ordered() && (!has_ttl || terms.is_alone);
                     bytes += request.op.bytes();
-                    if is_batch && !may_batch || earlier.is_some() && self.has_key_events {
+                    if is_batch && !entry.is_ordered() || earlier.is_some() && self.has_key_events {
                         return false;
                     }
                     Role::Set

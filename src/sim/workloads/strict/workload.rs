@@ -97,8 +97,17 @@ impl Workload {
     fn pipeline(&mut self, kinds: CommandKinds) -> Vec<Request> {
         let only = [Kind::Set, Kind::Get].get(self.random.random_range(0..4_usize));
         let only = only.filter(|&&kind| kinds.has(kind));
+        let may_expire = only == Some(&Kind::Set) && kinds.has(Kind::Ttl) && self.random.random();
         let kinds = only.map_or(kinds, |kind| CommandKinds::named(&[kind.name()]));
-        (0..self.random.random_range(2..=4)).map(|_| self.request(kinds)).collect()
+        let count = self.random.random_range(2..=4);
+        let mut requests: Vec<_> = (0..count).map(|_| self.request(kinds)).collect();
+        for request in &mut requests {
+            if may_expire && self.random.random() {
+                request.kind = Kind::Ttl;
+                request.commands[0] = format!("{} PX {}", request.commands[0], self.ttl_ms());
+            }
+        }
+        requests
     }
 
     fn request(&mut self, kinds: CommandKinds) -> Request {

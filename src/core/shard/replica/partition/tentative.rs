@@ -93,6 +93,13 @@ impl Partition {
             || rivals.any(|entry| entry.rank() > write.rank())
     }
 
+    /// Whether this replica has a version of the key that a peer's write has not seen, or may yet
+    /// get one from the log.
+    pub(crate) fn knows_more(&self, token: Token, stored: &Object, sent: &Object) -> bool {
+        self.has_open_round(token)
+            || self.versions(token, stored).any(|entry| !sent.ctx.covers(entry.dot))
+    }
+
     /// The timestamp that a write of the key must exceed to win here.
     pub(crate) fn floor(&self, token: Token, stored: &Object) -> Hlc {
         self.versions(token, stored).map(|entry| entry.hlc).max().unwrap_or_default()

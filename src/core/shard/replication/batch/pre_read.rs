@@ -3,7 +3,8 @@
 //! Like a single write with a TTL (`write/pre_read.rs`), such an item must supersede the values
 //! that its leader has missed, or they would reappear when it expires. So before the leader locks
 //! any key, it reads those keys from a majority and merges the results into its own replicas. The
-//! reads are best effort, and each ends with one `ReplicateAck` to the batch.
+//! reads are best effort, and each ends with one `ReplicateAck` to the batch. The peers of a run
+//! make that check themselves (`run.rs`).
 //!
 //! At `strict`, it also reads the keys whose losing siblings are kept.
 //!
@@ -68,8 +69,9 @@ impl PreReads {
             own_id.is_some() && request.attempt == Attempt::Again && cx.view.orders_writes(key)
                 || late_since(cx, own_id, key).is_some()
         };
+        let is_run = *kind == BatchKind::Run;
         let must_supersede = |item: &Item| {
-            item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
+            item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key) && !is_run
                 || pre_read::replaces_siblings(cx.view, request, &item.key)
                 || request.level != Consistency::One && cx.view.is_convergent(item.key.bucket)
         };

@@ -10,6 +10,9 @@
 //! 3. If all peers refuse, the leader withdraws it: it stores the previous versions again, and the
 //!    SETs become a transaction. A second timestamp could not keep their order.
 //!
+//! A value with a TTL must also replace every acknowledged one, which would return at its expiry.
+//! So a peer accepts it only if a read there would have told the leader nothing new.
+//!
 //! If the outcome is unknown, any of the SETs may take effect without the others.
 //!
 //! A lone replica needs no verdict, only keys that no transaction has locked. There a run is
@@ -63,7 +66,9 @@ pub(super) fn begin(
     let Op::Batch { items, kind } = &mut request.op else { unreachable!("it is a batch") };
     let has_peers = !is_lone_replica(cx.view.require_layout()?);
     *kind = if has_peers { BatchKind::Run } else { BatchKind::LoneRun };
-    let is_plain = || items.iter().all(|item| item.expiry == Expiry::Never);
+    // A time in the past would make a SET a delete.
+    let is_plain =
+        || items.iter().all(|item| matches!(item.expiry, Expiry::Never | Expiry::After(1..)));
     let is_led_here = place.replica_set.iter().any(|&node| cx.view.is_me(node));
     if !is_led_here || has_peers && !(place.replica_set.len() == 3 && is_plain()) {
         return Err(Fault::KeyInUse);
@@ -99,10 +104,13 @@ pub(super) fn may_accept(
     item: &ReplicaItem,
     stored: &Object,
 ) -> bool {
-    let keys = Keys::At(item.key.token);
-    let is_locked = cx.partitions.owned(partition).is_some_and(|owned| owned.locks.cover(keys));
+    let (token, sent) = (item.key.token, &item.object);
+    let is_hindered = cx.partitions.owned(partition).is_some_and(|owned| {
+        owned.locks.cover(Keys::At(token))
+            || sent.has_expiry() && owned.knows_more(token, stored, sent)
+    });
     planted(Bug::RunAcceptedUnchecked)
-        || !is_locked && serve::tentative::objection(cx, partition, item, stored).is_none()
+        || !is_hindered && serve::tentative::objection(cx, partition, item, stored).is_none()
 }
 
 /// Ends a shard's part of a run at its leader. Returns the put of a withdrawal.

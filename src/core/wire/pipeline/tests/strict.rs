@@ -77,6 +77,7 @@ fn consecutive_commands_become_few_requests_in_their_order() {
         ("GET a|MGET b a|EXISTS c d", "a b c d"),
         ("SET a 1|SET b 1|SET a 2|GET b", "batch ab"),
         ("SET a 1|GET a|SET a 2 EX 9", "put a"),
+        ("SET a 1 EX 9|SET b 1|SET c 1 PX 9", "batch abc"),
         ("SET a 1|GET b", "put a | b"),
         ("GET a|SET b 1|GET c|SET d 1|GET e", "a | log bcd | e"),
         ("SET a 1|SET b 1|HSET c f 1|MGET d e|SETNX f 1", "log abcdef"),
