@@ -192,11 +192,14 @@ impl Collector {
             self.partitions.insert(owned.id(), schedule);
         }
         for owned in cx.partitions.iter_mut().filter(|owned| !owned.dropped.0.is_empty()) {
-            self.dropped.entry(owned.id()).or_default().extend(mem::take(&mut owned.dropped.0));
+            let heads = mem::take(&mut owned.dropped.0);
+            // The replica that sweeps may have purged a head while the leader still had it.
+            if mem::take(&mut owned.has_purged_head) || self.partitions.contains_key(&owned.id()) {
+                self.dropped.entry(owned.id()).or_default().extend(heads);
+            }
             self.busy_until = now.plus_ms(BUSY_MS);
         }
         self.next_survey =
             now.plus_ms(if now < self.busy_until { BUSY_SURVEY_MS } else { SURVEY_MS });
-        self.dropped.retain(|partition, _| self.partitions.contains_key(partition));
     }
 }
