@@ -200,7 +200,8 @@ impl ExpiredKeys {
         let Some(expiry) = self.expiry.filter(|_| !self.keys.is_empty()) else {
             return cx.answer(origin, Seq(0), Reply::Page(page));
         };
-        let (id, deadline) = (cx.operations.open(), expiry.extend(cx, deadline));
+        // A scan has more time than a write, so its deadline is not extended.
+        let id = cx.operations.open();
         for (index, key) in self.keys.iter().enumerate() {
             expiry.read(cx, cx.origin_of(id, index), key, deadline, PartitionClock::new());
         }
