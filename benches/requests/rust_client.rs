@@ -1,5 +1,7 @@
 //! The Rust client's part of `interfaces.py`: prints the median time of one call, in microseconds.
 
+#![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
+
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 

@@ -12,7 +12,7 @@ const MAIN_OPTIONS: [(&str, &str); 15] = [
     ("config show", NODE),
     ("dev", "nodes sites latency port data-dir mode keep set"),
     ("set", "value-file context ttl if-absent if-match level addr bucket"),
-    ("search", "mode limit filter sort count-by all fresh addr bucket"),
+    ("search", "mode limit filter sort count-by all addr bucket"),
     ("import", "from follow verify replace key-column value-column records addr bucket"),
     ("export", "rdb prefix match level addr bucket output"),
     ("backup restore", "at prefix into delete-extra dry-run yes addr bucket"),

@@ -41,6 +41,7 @@ pub struct Changes {
     cursor: Option<String>,
     has_snapshot: bool,
     limit: Option<u64>,
+    level: Option<crate::Level>,
     wait: Duration,
     /// Whether the last batch left nothing pending. Until then no request waits.
     is_caught_up: bool,
@@ -120,6 +121,7 @@ impl Client {
             cursor: None,
             has_snapshot: false,
             limit: None,
+            level: None,
             wait: WAIT,
             is_caught_up: false,
         }
@@ -145,6 +147,11 @@ impl Changes {
     /// Sets the most changes of a batch; the default is 1,000.
     pub fn limit(self, changes: u64) -> Self {
         Self { limit: Some(changes), ..self }
+    }
+
+    /// Sets the consistency level; the default is the bucket's.
+    pub fn level(self, level: crate::Level) -> Self {
+        Self { level: Some(level), ..self }
     }
 
     /// Sets how long a node waits before it returns an empty batch, up to 30 s; the default is 5 s.
@@ -175,6 +182,7 @@ impl Changes {
             Some(cursor) => call.text("cursor", cursor),
             None => call.json("snapshot", &self.has_snapshot.to_string()),
         };
+        call = self.level.into_iter().fold(call, Call::level);
         if let Some(limit) = self.limit {
             call = call.number("limit", limit);
         }

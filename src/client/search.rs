@@ -59,7 +59,7 @@ impl Client {
     /// ```no_run
     /// # use peerage_client::Client;
     /// # async fn example(mut client: Client) -> Result<(), peerage_client::Error> {
-    /// for hit in client.search("fox NOT dog").limit(5).fresh().await?.hits {
+    /// for hit in client.search("fox NOT dog").limit(5).await?.hits {
     ///     println!("{:.2} {}", hit.score, hit.snippet);
     /// }
     /// # Ok(())
@@ -105,13 +105,17 @@ impl Request<'_, Hits> {
         self.with(|call| call.number("limit", u64::from(limit)))
     }
 
-    /// Searches every write that a read at the same level would see. Without it, or a session, a
-    /// write is found after about a second.
+    /// Searches every write that a read at the same level would see. This is the default.
     pub fn fresh(self) -> Self {
         self.with(|call| call.json("fresh", "true"))
     }
 
-    /// Leaves out partitions that cannot be searched, instead of failing.
+    /// Takes the indexes as they are, although they may lack writes from outside the session.
+    pub fn stale(self) -> Self {
+        self.with(|call| call.json("fresh", "false"))
+    }
+
+    /// Leaves out what cannot be searched, instead of failing.
     pub fn allow_partial(self) -> Self {
         self.with(|call| call.json("allow_partial", "true"))
     }

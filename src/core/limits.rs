@@ -570,15 +570,15 @@ pub const QUERY_BYTES_MAX: usize = 4 * 1024;
 pub const QUERY_DEPTH_MAX: usize = 32;
 /// Most conditions on fields in a query. A request beyond that gets `bad_request`.
 pub(crate) const QUERY_CONDITIONS_MAX: usize = 64;
-/// Most fields in one list: those that a bucket searches or embeds, or that a search counts. A
+/// Most names in one list: the fields or key prefixes of an index, or those that a search counts. A
 /// request beyond that gets `bad_request`.
 pub(crate) const FIELD_LIST_MAX: usize = 32;
-/// Most field names of one value that are indexed. The rest is searched only by its words.
+/// Most field names of one value that are indexed. Beyond it, a search by fields is refused.
 pub(crate) const FIELD_NAMES_MAX: usize = 256;
-/// Most values of all fields of one value that are indexed. The rest is searched only by its words.
+/// Most values of all fields of one value. Beyond it, a search by fields is refused.
 pub(crate) const FIELD_VALUES_MAX: usize = 4_096;
-/// Deepest nesting of objects and arrays whose contents are indexed as fields. The rest is searched
-/// only by its words.
+/// Deepest nesting of objects and arrays whose contents are indexed as fields.
+/// Beyond it, a search by fields is refused.
 pub(crate) const FIELD_DEPTH_MAX: usize = 16;
 /// Longest path of a field, in bytes.
 pub(crate) const FIELD_PATH_BYTES_MAX: usize = 255;
@@ -587,7 +587,8 @@ pub(crate) const FIELD_TEXT_BYTES_MAX: usize = 128;
 /// Most values of a field whose counts one node reports to the coordinator. The rarest are left
 /// out, with a warning.
 pub(crate) const COUNTED_VALUES_MAX: usize = 10_000;
-/// Bytes at the start of a value that are indexed.
+/// Bytes of text that are indexed of one collection. A search that would miss the rest is refused,
+/// unless it allows a partial answer. A string is indexed whole.
 pub const INDEXED_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes at the start of a value that are embedded: more than the model's 256 tokens.
 pub const EMBEDDED_BYTES_MAX: usize = 2 * 1024;
@@ -601,12 +602,12 @@ pub(crate) const INDEX_COLLECTION_DELAY_MS: u64 = 500;
 /// Failed attempts to read a paged collection after which searches skip it.
 pub(crate) const INDEX_COLLECTION_ATTEMPTS_MAX: u32 = 60;
 /// Changed paged collections that wait for a node's index. After an overflow, the affected
-/// partitions are indexed again.
+/// partitions are compared with the store.
 pub(crate) const INDEX_COLLECTIONS_MAX: usize = 32 * 1024;
 /// Bytes at the start of a word that are indexed.
 pub const WORD_BYTES_MAX: usize = 128;
 /// Bytes of changes that wait for a node's index, capped at an eighth of its store memory. After an
-/// overflow, the affected partitions are indexed again.
+/// overflow, the affected partitions of that bucket are compared with the store.
 pub const INDEX_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Requests that wait for a node's index. Further ones go to another replica.
 pub const INDEX_REQUESTS_MAX: usize = 1_024;

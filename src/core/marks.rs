@@ -43,6 +43,8 @@ pub const NAMES: &[&str] = &[
     "a change feed went on in another journal",
     "a waiting change feed was woken",
     "a change feed was reset",
+    "a replica lacked writes that a change feed had to report",
+    "a change feed went on without a poll",
     "a journal of the change feed had no reader left",
     // Writes.
     "a write left three siblings or more",
@@ -269,6 +271,9 @@ pub const NAMES: &[&str] = &[
     "a log followed its requests to another replica",
     "a node with a stalled disk handed a log over",
     "a secondary stood for election after a failure",
+    // Freshness.
+    "requests shared a round for their freshness",
+    "a report of clocks waited for a vote or a lock",
     // Search.
     "a search was answered",
     "a search looked up its fields",

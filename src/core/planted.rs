@@ -220,6 +220,10 @@ bugs! {
     FreshSearchUncommitted = "fresh-search-uncommitted",
     /// A replica searches a partition although it lacks writes that the search must see. Q1, S1.
     SearchIgnoresClocks = "search-ignores-clocks",
+    /// A search or a change feed trusts the replica that it reads, without asking a quorum. FR1.
+    FreshnessWithoutQuorum = "freshness-without-quorum",
+    /// A replica reports its clock without the writes that it has only voted for or locked. FR1.
+    FreshnessIgnoresVotes = "freshness-ignores-votes",
     /// A search adds the late answer of a node whose partitions it has given to another. F1.
     SearchCountsTwice = "search-counts-twice",
     /// A full index queue drops changes without having their partition walked again. F2.

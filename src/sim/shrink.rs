@@ -31,7 +31,7 @@ const TAIL_US: u64 = 1_000_000;
 /// Maximum seeds per candidate.
 const SEEDS_MAX: usize = 8;
 /// The number of Redis workloads.
-const WORKLOADS: usize = 14;
+const WORKLOADS: usize = 15;
 /// Maximum seeds per candidate in the last phase.
 const SEEDS_AT_LAST: usize = 32;
 /// A scenario with this few steps is not worth a detour.
@@ -86,6 +86,7 @@ fn workloads(options: &mut Options) -> [&mut u8; WORKLOADS] {
         &mut options.mergers,
         &mut options.cachers,
         &mut options.consumers,
+        &mut options.followers,
         &mut options.converters,
         &mut options.chain_writers,
         &mut options.trackers,

@@ -75,7 +75,7 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
         json!({
             "name": "carts", "level": "quorum", "r": null, "w": null, "view": "siblings",
             "value_bytes_max": 3, "search": "off", "language": "none", "embedder": "sentence",
-            "search_fields": null, "embed_fields": null,
+            "search_fields": null, "embed_fields": null, "search_prefixes": null,
             "linearizable": false, "single_partition": false, "convergent": false, "evict": false,
             "allow_mult": false,
         })

@@ -91,7 +91,7 @@ fn directories_of_two_sites_open_whole_with_their_search_indexes() {
         assert_policies(node, &recorded_text(RELEASE, "buckets.json"));
         assert_bucket_data(node);
         assert_eq!(member(&node.status(), &node.name)["site"], site);
-        assert!(!node.printed().contains("is rebuilt"), "{}", node.printed());
+        assert!(!node.printed().contains("is damaged"), "{}", node.printed());
     }
     assert_takes_writes(&nodes);
 }

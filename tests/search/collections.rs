@@ -77,7 +77,7 @@ fn words_in_paged_collections_are_found_until_they_are_removed() {
 }
 
 #[test]
-fn the_beginning_of_a_large_collection_is_indexed_and_its_hit_has_no_value() {
+fn a_collection_beyond_the_limit_is_searched_only_for_a_partial_answer() {
     let node = super::lone_node(&[]);
     enable(&node, "text");
     wait_indexed(&node, INDEXING);
@@ -88,11 +88,13 @@ fn the_beginning_of_a_large_collection_is_indexed_and_its_hit_has_no_value() {
             assert_eq!(value(&node, "w9").as_array().unwrap().len(), 10);
         }
     }
-    assert_eq!(found(&node, "w10", true), "list");
-    assert_eq!(found(&node, "w11", true), "");
-    assert_eq!(value(&node, "w10"), Value::Null);
-    say(&node, "LPOP list");
-    harness::wait_for("the next element", || {
-        (keys(&search(&node, "w11", false)) == ["list"]).then_some(())
-    });
+    let refused = super::ask(&mut node.json(), json!({"cmd": "SEARCH", "query": "w11"}));
+    assert!(refused["error"].as_str().unwrap().contains(r#"collection "list""#), "{refused}");
+    let partial =
+        |query| eventually(&node, &json!({"cmd": "SEARCH", "query": query, "allow_partial": true}));
+    let found = partial("w10");
+    assert_eq!((&found["hits"][0]["value"], &found["partial"]), (&json!("null"), &json!(true)));
+    assert_eq!(partial("w11")["total"], 0);
+    say(&node, "LTRIM list 20 -1");
+    assert_eq!(keys(&search(&node, "w24", true)), ["list"]);
 }

@@ -73,9 +73,9 @@ fn bad_options_are_refused_and_odd_values_are_counted() {
         (json!({"sort": "-age", "cursor": cursor}), "the cursor is not one of this search"),
         (json!({"query": "age:=>9"}), "=> is none of"),
         (json!({"filter": "age:>1,000"}), "in the filter: in the condition"),
-        (json!({"sort": "-"}), "a field name in sort"),
+        (json!({"sort": "-"}), "a name in sort"),
         (json!({"count_by": 7}), "count_by must be a list of strings"),
-        (json!({"count_by": vec!["a"; 33]}), "at most 32 fields"),
+        (json!({"count_by": vec!["a"; 33]}), "at most 32 names"),
         (json!({}), "Missing query"),
         (json!({"query": "x", "bucket": "db2"}), "`peerage bucket set db2 --search text`"),
     ] {
@@ -89,9 +89,12 @@ fn bad_options_are_refused_and_odd_values_are_counted() {
     load(&node, [("wide", json!(wide).to_string()), ("deep", deep)]);
     let by_words = search(&node, json!({"query": "wide OR deep"}));
     assert_eq!((&by_words["total"], &by_words["warnings"]), (&json!(2), &Value::Null));
-    let warnings = search(&node, json!({"query": "f0:wide", "sort": "agee"}))["warnings"].take();
-    assert!(warnings[0].as_str().unwrap().starts_with("2 value(s) exceed"), "{warnings}");
-    assert_eq!(warnings[1], "no value has a field agee, so nothing is sorted by it");
+    let refused = ask(&mut node.json(), json!({"cmd": "SEARCH", "query": "f0:wide"}));
+    assert_eq!(refused["code"], "not_supported", "{refused}");
+    let partial = json!({"query": "f0:wide", "sort": "agee", "allow_partial": true});
+    let warnings = search(&node, partial)["warnings"].take();
+    assert!(warnings[1].as_str().unwrap().starts_with("2 value(s) exceed"), "{warnings}");
+    assert_eq!(warnings[0], "no value has a field agee, so nothing is sorted by it");
     wait_indexed(&node, INDEXING);
     assert_eq!(node.status()["search"]["beyond_limits"], 2);
 }

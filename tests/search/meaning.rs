@@ -97,7 +97,7 @@ fn both_embedders_find_values_by_meaning() {
     );
     ok(&mut client, json!({"cmd": "DELETE", "key": "car"}));
     assert!(!keys(&ok(&mut client, semantic(QUERIES[0].0))).contains(&"car".to_owned()));
-    // A crash costs the text index, but no vector.
+    // A crash costs no vector.
     let vectors = std::fs::read(node.data.join("index/vectors")).unwrap();
     node.kill();
     node.start();

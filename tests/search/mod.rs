@@ -4,6 +4,7 @@ mod cluster;
 mod collections;
 mod commands;
 mod cranfield;
+mod defaults;
 mod fields;
 mod meaning;
 mod mistakes;

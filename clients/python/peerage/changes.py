@@ -44,7 +44,7 @@ class ChangeBatch(list[Change[T]]):
 
     #: Resumes after these changes, on any node.
     cursor: str = ""
-    #: Whether nothing is known to be pending, snapshots and resets included.
+    #: Whether every write has been reported that a read at the client's level would have seen.
     caught_up: bool = False
 
 
@@ -75,7 +75,7 @@ class ChangeMethods(Generic[T]):
         :param wait: seconds, up to 30, after which an idle feed yields an empty batch.
         """
         transport = self._transport.fork()
-        options = {"bucket": self._common["bucket"], "prefix": to_bytes(prefix), "limit": limit}
+        options = {**self._common, "prefix": to_bytes(prefix), "limit": limit}
         waited = 0.0
         try:
             while True:

@@ -49,8 +49,8 @@ class Hits(list[Hit[T]]):
 class SearchMethods(Generic[T]):
     """The search methods of a client. The bucket needs an index: see docs/search.md.
 
-    All searches take ``limit`` (1 to 1,000), ``fresh`` (also find what was written a moment ago)
-    and ``allow_partial`` (leave out partitions that cannot be searched, instead of failing).
+    All searches take ``limit`` (1 to 1,000), ``fresh`` (false accepts indexes that lack recent
+    writes) and ``allow_partial`` (leave out what cannot be searched, instead of failing).
 
     Some also take ``filter`` (a query that every hit must match too), ``sort`` (a field or
     ``_key``; ``-size`` is descending), ``cursor`` (from the previous page) and ``count_by`` (the
@@ -63,7 +63,7 @@ class SearchMethods(Generic[T]):
         limit: int = 10,
         *,
         mode: str = "text",
-        fresh: bool = False,
+        fresh: bool = True,
         allow_partial: bool = False,
         filter: str | None = None,
         sort: str | None = None,
@@ -86,7 +86,7 @@ class SearchMethods(Generic[T]):
         mode: str = "text",
         filter: str | None = None,
         sort: str | None = None,
-        fresh: bool = False,
+        fresh: bool = True,
         page_size: int = 1000,
     ) -> Iterator[Hit[T]]:
         """All hits of a search, page by page. Warnings about the query go to ``warnings.warn``.
@@ -111,13 +111,13 @@ class SearchMethods(Generic[T]):
                 return
 
     def search_phrase(
-        self, phrase: str, limit: int = 10, *, fresh: bool = False, allow_partial: bool = False
+        self, phrase: str, limit: int = 10, *, fresh: bool = True, allow_partial: bool = False
     ) -> Hits[T]:
         """Values with exactly these words, in this order."""
         return self._find("SEARCH_PHRASE", limit, fresh, allow_partial, phrase=phrase)
 
     def search_prefix(
-        self, prefix: str, limit: int = 10, *, fresh: bool = False, allow_partial: bool = False
+        self, prefix: str, limit: int = 10, *, fresh: bool = True, allow_partial: bool = False
     ) -> Hits[T]:
         """Values with a word that begins with ``prefix``."""
         return self._find("SEARCH_PREFIX", limit, fresh, allow_partial, prefix=prefix)
@@ -128,7 +128,7 @@ class SearchMethods(Generic[T]):
         limit: int = 10,
         threshold: float | None = None,
         *,
-        fresh: bool = False,
+        fresh: bool = True,
         allow_partial: bool = False,
         filter: str | None = None,
         sort: str | None = None,
@@ -147,7 +147,7 @@ class SearchMethods(Generic[T]):
         limit: int = 10,
         threshold: float | None = None,
         *,
-        fresh: bool = False,
+        fresh: bool = True,
         allow_partial: bool = False,
         filter: str | None = None,
         sort: str | None = None,
@@ -158,11 +158,11 @@ class SearchMethods(Generic[T]):
         more = {"key": to_bytes(key), **_refinement(filter, sort, cursor, count_by)}
         return self._find("FIND_SIMILAR", limit, fresh, allow_partial, threshold=threshold, **more)
 
-    def term_frequency(self, term: str, *, fresh: bool = False) -> int:
+    def term_frequency(self, term: str, *, fresh: bool = True) -> int:
         """The number of values that contain exactly this word."""
         return self._ask("TERM_FREQUENCY", term=term, fresh=fresh).take("count", int)
 
-    def terms(self, prefix: str = "", *, fresh: bool = False) -> Iterator[tuple[str, int]]:
+    def terms(self, prefix: str = "", *, fresh: bool = True) -> Iterator[tuple[str, int]]:
         """The indexed words in order, each with the number of values that contain it."""
         after, more = "", True
         while more:

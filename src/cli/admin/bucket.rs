@@ -128,7 +128,7 @@ struct PolicyFlags {
     /// The search index: by words, or by words and meaning [default: off]
     #[arg(long, value_name = "KIND", value_parser = IndexKind::ALL.map(IndexKind::name))]
     search: Option<String>,
-    /// The language by which search stems words, such as english [default: none]
+    /// The language by which search stems words, or none [default: english]
     #[arg(long, hide_possible_values = true)]
     #[arg(value_parser = Language::all().map(Language::name).collect::<Vec<_>>())]
     language: Option<String>,
@@ -143,6 +143,9 @@ struct PolicyFlags {
     /// The fields that are embedded, in this order; '' means those that are searched
     #[arg(long, value_name = "FIELDS")]
     embed_fields: Option<String>,
+    /// Index only the keys with these prefixes, separated by commas; '' means all [default: all]
+    #[arg(long, value_name = "PREFIXES")]
+    search_prefixes: Option<String>,
 }
 
 /// Values of `--view`.
@@ -203,6 +206,11 @@ impl Change {
             client.call(&self.policy.apply(Call::write(command)).text("bucket", &self.name))?;
         let lists = self.policy.search_fields.iter().chain(&self.policy.embed_fields);
         warn_of_absent(&self.client.in_bucket(&self.name), lists);
+        if self.policy.search_prefixes.as_ref().is_some_and(|it| it.contains('*')) {
+            peerage_server::logging::warning(
+                "a * in a prefix is an ordinary character, not a pattern",
+            );
+        }
         print_change(&self.client, &self.name, &answer)
     }
 }
@@ -241,6 +249,7 @@ impl PolicyFlags {
             ("embedder", &self.embedder),
             ("search_fields", &self.search_fields),
             ("embed_fields", &self.embed_fields),
+            ("search_prefixes", &self.search_prefixes),
         ];
         let words = words.into_iter().filter_map(|(name, word)| Some((name, word.as_ref()?)));
         let call = words.fold(call, |call, (name, word)| call.text(name, word));
@@ -280,6 +289,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
         "search_fields",
         "embed_fields",
         "allow_mult",
+        "search_prefixes",
     ];
     let mut printer = Printer::new(format, columns, io::stdout().lock());
     let buckets = answer.objects("buckets");
@@ -312,6 +322,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
             names("search_fields"),
             names("embed_fields"),
             Cell::Bool(bucket.claim("allow_mult")),
+            names("search_prefixes"),
         ];
         printer.row(&row).map_err(Failure::output)?;
     }

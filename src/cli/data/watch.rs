@@ -11,7 +11,7 @@ use peerage_server::logging;
 use serde_json::Value;
 
 use super::argument;
-use crate::cli::client::ClientFlags;
+use crate::cli::client::{ClientFlags, ReadFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::delivery::Delivery;
 use crate::cli::output::{Format, text};
@@ -21,7 +21,7 @@ use crate::tools::output_file::{self, PRIVATE, Replace};
 
 /// The pause after a round in which no node could answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How often the node is checked. One that is cut off from its peers reports none of their writes.
+/// How often the node is checked. At a weak level, one that is cut off reports no error.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Values are cut to this many characters in the text format.
 const VALUE_COLUMNS: usize = 100;
@@ -71,6 +71,8 @@ pub(crate) struct Watch {
     #[arg(long)]
     once: bool,
     #[command(flatten)]
+    level: ReadFlags,
+    #[command(flatten)]
     client: ClientFlags,
 }
 
@@ -100,7 +102,7 @@ impl Watch {
                 drop(client.choose_node(&mut |_| Ok(())));
                 next_check = client.host.clock.now() + CHECK_INTERVAL;
             }
-            let answer = match client.ask_in_turn(&feed.next_call()) {
+            let answer = match client.ask_in_turn(&self.level.apply(feed.next_call())) {
                 Ok(answer) => answer,
                 Err(error) => {
                     let failure = failure(&error, Kind::Read);

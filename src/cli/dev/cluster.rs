@@ -167,7 +167,7 @@ impl Cluster {
     /// through every node. A cluster that existed before keeps its settings.
     pub(crate) fn enable_search_if_new(&self) -> Result<(), Failure> {
         let enable = client::Call::write("BUCKET_SET").text("bucket", DEFAULT_BUCKET);
-        let enable = enable.text("search", "text").text("language", "english");
+        let enable = enable.text("search", "text");
         for node in self.running().filter(|_| self.is_new) {
             // Only the first call changes anything; the others return once their node knows.
             let timeout = Duration::from_millis(TIMEOUT_MS_MAX.into());

@@ -231,8 +231,7 @@ fn access(cluster: &mut Cluster, nodes: &[usize], verb: Verb) -> Result<Reply, F
             }
         }
         Verb::Search(query) => {
-            let answer =
-                client.call(&Call::read("SEARCH").text("query", &query).json("fresh", "true"))?;
+            let answer = client.call(&Call::read("SEARCH").text("query", &query))?;
             reply.text = search::listing(&answer.hits().map_err(Failure::unreadable)?);
         }
         Verb::Explain(keys) => {

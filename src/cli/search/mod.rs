@@ -26,7 +26,7 @@ const COLUMNS: &[&str] = &["key", "score", "snippet", "highlights", "value"];
 /// Arguments of `search`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-A bucket needs an index first: peerage bucket set default --search text --language english
+A bucket needs an index first: peerage bucket set default --search text
 
 Examples:
   peerage search quick fox                     values with both words
@@ -38,7 +38,8 @@ Examples:
   peerage search --mode semantic 'a tool to edit photos'
   peerage search --mode similar doc:17         values that resemble the value of this key
 
-A write is found after about a second, or at once with --fresh.")]
+A search reflects every write that was acknowledged before it, unless you pass --stale.")]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct Search {
     /// What to search for; several arguments are joined by spaces
     #[arg(required_unless_present_any = ["filter", "sort", "count_by"])]
@@ -67,10 +68,13 @@ pub(crate) struct Search {
     /// Lowest cosine that counts as a match by meaning, from -1 to 1
     #[arg(long, value_name = "COSINE", allow_negative_numbers = true)]
     threshold: Option<serde_json::Number>,
-    /// Also find what was written a moment ago
+    /// Reflect every acknowledged write, or fail; this is the default
     #[arg(long)]
     fresh: bool,
-    /// Leave out partitions that cannot be searched, instead of failing
+    /// Take the indexes as they are, although they may lack recent writes
+    #[arg(long, conflicts_with = "fresh")]
+    stale: bool,
+    /// Leave out what cannot be searched, instead of failing
     #[arg(long)]
     allow_partial: bool,
     #[command(flatten)]
@@ -170,7 +174,7 @@ impl Search {
         let call = self.filter.iter().fold(call, |call, it| call.text("filter", it));
         let call = self.order().iter().fold(call, |call, it| call.text("sort", it));
         let call = call.json("count_by", &serde_json::json!(self.count_by).to_string());
-        let call = call.json("fresh", &self.fresh.to_string());
+        let call = call.json("fresh", &(self.fresh || !self.stale).to_string());
         let call = call.json("allow_partial", &self.allow_partial.to_string());
         let call =
             self.threshold.iter().fold(call, |call, it| call.json("threshold", &it.to_string()));

@@ -1,7 +1,7 @@
 //! The request of the change feed, and its reply.
 //!
-//! One replica of each partition is enough to serve it. A record that is lost on the only replica
-//! causes no event. When the prefixes of an access token change, all slots are reset.
+//! A record that is lost on the only replica causes no event. When the prefixes of an access token
+//! change, all slots are reset.
 //!
 //! An expiry is reported as a delete by the replica's clock, and again when the value is purged. A
 //! clock that is ahead reports it early, and does not take it back. The delete can be missing if a
@@ -48,7 +48,7 @@ pub struct ChangeBatch {
     /// Each changed key with its state, or `None` if it is gone.
     pub(crate) items: Vec<(Key, Option<Read>)>,
     pub(crate) cursor: Vec<u8>,
-    /// Whether nothing is known to be pending.
+    /// Whether the feed has reported every write that a read at its level would have seen.
     pub(crate) is_caught_up: bool,
 }
 

@@ -45,4 +45,4 @@ pub(crate) use overwrite::Overwrite;
 pub(crate) use parts::{CUT_TAG, EXPIRY_TAG, RESET_TAG, TALLY_TAG};
 pub(crate) use rounds::RoundId;
 pub use session::{Ring, SessionPart, SessionToken};
-pub(crate) use visibility::{has_expired, lasts_until_ms, later_expiry_ms};
+pub(crate) use visibility::{has_expired, lasts_until_ms};

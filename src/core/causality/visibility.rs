@@ -30,11 +30,6 @@ pub(crate) fn lasts_until_ms(expiry_ms: u64) -> u64 {
     if expiry_ms == 0 { u64::MAX } else { expiry_ms }
 }
 
-/// The expiry time of whichever of two values lasts longer.
-pub(crate) fn later_expiry_ms(one_ms: u64, other_ms: u64) -> u64 {
-    if one_ms == 0 || other_ms == 0 { 0 } else { one_ms.max(other_ms) }
-}
-
 impl Entry {
     /// Whether the entry has expired at `unix_ms`. The expiry time itself counts as expired.
     pub fn is_expired(&self, unix_ms: u64) -> bool {
@@ -337,8 +332,6 @@ mod tests {
     fn a_value_without_an_expiry_lasts_longest() {
         for (short_ms, long_ms) in [(10, 20), (10, 0)] {
             assert!(lasts_until_ms(short_ms) < lasts_until_ms(long_ms));
-            assert_eq!(later_expiry_ms(short_ms, long_ms), long_ms);
-            assert_eq!(later_expiry_ms(long_ms, short_ms), long_ms);
         }
     }
 }

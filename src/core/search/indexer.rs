@@ -1,26 +1,26 @@
 //! Keeps a [`TextIndex`] in step with the store, and answers for the slots that are current.
 //!
 //! A slot is *behind*, *walking* or *current*. There is one way to catch up, whether after a crash,
-//! an overflow, a new setting, a ring change or an error: clear the slot, and read its keys from
-//! the shard page by page. Changes of a slot that is behind are ignored, since the walk will read
-//! them. A key that changes while a page is being read is skipped in that page, which may be older.
+//! an overflow, a new setting, a ring change or an error: read the slot's keys from the shard page
+//! by page, and index those whose digests differ from what the index has. Changes of a slot that is
+//! behind are ignored, since the walk will read them. A key that changes while a page is being read
+//! is skipped in that page, which may be older.
 //!
 //! The text of a paged collection arrives later than its key (`collections`). A walk waits for the
 //! texts of each page, and a fresh search for those of the changes before it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::collections::{Obstacle, Outdated};
-use super::inbox::{Ask, Document, Feed, Slot, Work};
+use super::inbox::{Ask, Feed, Inbox, Indexing, Slot, Work};
+use super::inquiry::{Inquiry, Snapshot, Subject};
 use super::protocol::{
-    Asker, Clocks, Findings, IndexAnswer, IndexRead, IndexRequest, PageRequest, Refusal, Scope,
-    Task,
+    Asker, IndexAnswer, IndexRead, IndexRequest, PageRequest, Refusal, Scope, Task,
 };
-use super::snippet;
+use super::{Document, KeyId};
 use crate::api::search::fields::FieldChoice;
 use crate::api::search::{Embedder, IndexKind, IndexSettings};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -37,6 +37,9 @@ const RETRY_MS: u64 = 1_000;
 /// How long saved slots that no shard opens are kept after the first one is, in milliseconds.
 const SAVED_KEPT_MS: u64 = 600_000;
 
+/// The [`Document::digest`] of each key of a slot.
+pub type Inventory = BTreeMap<KeyId, u64>;
+
 /// An inverted index. Changes become visible at the next commit. After an error it is reset.
 pub trait TextIndex {
     /// Replaces everything that is indexed of a key.
@@ -46,6 +49,12 @@ pub trait TextIndex {
         settings: (IndexSettings, &FieldChoice),
         document: &Document,
     ) -> Result<(), String>;
+
+    /// Removes the documents of a key.
+    fn remove(&mut self, key: KeyId);
+
+    /// What the last commit has of a slot.
+    fn inventory(&self, slot: Slot) -> Result<Inventory, String>;
 
     /// Removes all documents of a slot.
     fn clear(&mut self, slot: Slot) -> Result<(), String>;
@@ -61,13 +70,16 @@ pub trait TextIndex {
     /// Whether the disk was full when it last failed to write.
     fn lacks_space(&self) -> bool;
 
-    fn read(&mut self, scope: &Scope, task: &Task) -> Result<Findings, String>;
+    /// The last commit, for a request that has this much time left.
+    fn snapshot(&self, left_ms: u64) -> Box<dyn Snapshot>;
 }
 
 /// What the indexer wants its shell to do.
 #[derive(Debug)]
 pub enum Outgoing {
     Answer(Asker, IndexAnswer),
+    /// Run it, send its answer, and report its error to [`Indexer::fail`].
+    Inquiry(Inquiry),
     /// Ask the shard that owns the partition for a page.
     Page(PageRequest),
     /// Ask it for the text of a paged collection.
@@ -76,30 +88,30 @@ pub enum Outgoing {
     Embed(Asker, Embedder, String),
 }
 
-/// The slots that were current at an orderly stop, with digests of their clocks and fields.
+/// The slots that an index holds at a start. Those that were current at an orderly stop have a
+/// digest of their clock and settings.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Checkpoint(Vec<(Slot, (IndexSettings, u64))>);
+pub struct Checkpoint(pub Vec<(Slot, Option<u64>)>);
 
 /// The index of one node.
 #[derive(Debug)]
 pub struct Indexer<I> {
     index: I,
-    clocks: Clocks,
-    slots: BTreeMap<Slot, (IndexSettings, State)>,
-    /// For each slot.
-    choices: BTreeMap<Slot, Arc<FieldChoice>>,
-    /// Slots that are behind, by the time at which their walk may begin.
-    behind: BTreeSet<(Mono, Slot)>,
+    slots: BTreeMap<Slot, (Indexing, State)>,
+    /// For each bucket, its slots that are behind, by the time at which their walk may begin.
+    behind: BTreeMap<BucketId, BTreeSet<(Mono, PartitionId)>>,
     walks: BTreeMap<Slot, Walk>,
     next_serial: u64,
     outdated: Outdated,
     held: Vec<HeldRead>,
     /// Slots of the checkpoint that no shard has opened yet.
-    saved: BTreeMap<Slot, (IndexSettings, u64)>,
+    saved: BTreeMap<Slot, Option<u64>>,
     saved_until: Option<Mono>,
     /// Changes since the last commit, and when they must be committed.
     uncommitted: usize,
     commit_at: Option<Mono>,
+    /// The slots that those changes are of.
+    dirty: BTreeSet<(BucketId, PartitionId)>,
     /// Whether a slot became current since the last commit, so that no read may go before the next.
     must_commit: bool,
     /// The last error of the index, until a commit succeeds.
@@ -117,6 +129,8 @@ enum State {
 #[derive(Debug)]
 struct Walk {
     serial: u64,
+    /// What the index had of the keys that the walk has not met.
+    unmet: Inventory,
     /// Keys that changed since the outstanding page was requested.
     changed: BTreeSet<Key>,
     /// While it waits for texts: their mark in [`Outdated`], and its next page if there is one.
@@ -140,10 +154,8 @@ impl<I: TextIndex> Indexer<I> {
     pub fn new(index: I, checkpoint: Checkpoint) -> Self {
         Self {
             index,
-            clocks: Clocks::new(),
             slots: BTreeMap::new(),
-            choices: BTreeMap::new(),
-            behind: BTreeSet::new(),
+            behind: BTreeMap::new(),
             walks: BTreeMap::new(),
             next_serial: 0,
             outdated: Outdated::default(),
@@ -152,6 +164,7 @@ impl<I: TextIndex> Indexer<I> {
             saved_until: None,
             uncommitted: 0,
             commit_at: None,
+            dirty: BTreeSet::new(),
             must_commit: false,
             error: None,
         }
@@ -163,7 +176,7 @@ impl<I: TextIndex> Indexer<I> {
             let result = self.on_feed(now, feed);
             self.check(now, result);
         }
-        self.resume_walks(out);
+        self.resume_walks(now, out);
         for held in std::mem::take(&mut self.held).into_iter().filter(|it| it.deadline > now) {
             self.read(now, held, out);
         }
@@ -176,11 +189,15 @@ impl<I: TextIndex> Indexer<I> {
 
     /// When [`Indexer::step`] is due even without work.
     pub fn deadline(&self) -> Option<Mono> {
-        let walk = self.behind.first().filter(|_| self.walks.len() < INDEX_WALKS_MAX);
-        [walk.map(|&(at, _)| at), self.commit_at, self.saved_until, self.outdated.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.next_walk().map(|(at, _)| at),
+            self.commit_at,
+            self.saved_until,
+            self.outdated.deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Discards the index after an error. Every slot is walked again after a pause.
@@ -190,32 +207,26 @@ impl<I: TextIndex> Indexer<I> {
         self.error = Some(error);
     }
 
-    /// Commits, and returns what the next start may keep; `None` = nothing.
-    pub fn checkpoint(&mut self) -> Option<Checkpoint> {
-        let mut stale: Vec<Slot> = self.saved.keys().copied().collect();
-        let mut current = Vec::new();
-        for (&slot, &(settings, state)) in &self.slots {
-            let is_current = state == State::Current && !self.outdated.has_slot(slot);
-            match self.digest(slot).filter(|_| is_current) {
-                Some(digest) => current.push((slot, (settings, digest))),
-                None => stale.push(slot),
-            }
-        }
-        if current.is_empty() {
-            return None;
-        }
-        stale.into_iter().try_for_each(|slot| self.index.clear(slot)).ok()?;
-        self.index.commit().ok().map(|()| Checkpoint(current))
+    /// Commits, and returns what the next start may keep. The inbox must be empty.
+    pub fn checkpoint(&mut self, inbox: &Inbox) -> Result<Checkpoint, String> {
+        self.commit()?;
+        let open = self.slots.iter().map(|(&slot, (indexing, state))| {
+            let is_current = *state == State::Current && !self.outdated.has_slot(slot);
+            let clock = inbox.clocks().get(&slot.0).filter(|_| is_current);
+            (slot, clock.map(|clock| digest(clock.digest(), indexing)))
+        });
+        Ok(Checkpoint(open.chain(self.saved.keys().map(|&slot| (slot, None))).collect()))
     }
 
     /// The number of slots that are current, and of all slots.
     pub fn progress(&self) -> (usize, usize) {
-        (self.slots.len() - self.behind.len() - self.walks.len(), self.slots.len())
+        let behind: usize = self.behind.values().map(BTreeSet::len).sum();
+        (self.slots.len() - behind - self.walks.len(), self.slots.len())
     }
 
     /// Whether some slot needs vectors. O(slots).
     pub fn is_semantic(&self) -> bool {
-        self.slots.values().any(|(settings, _)| settings.kind == IndexKind::Semantic)
+        self.slots.values().any(|(indexing, _)| indexing.settings.kind == IndexKind::Semantic)
     }
 
     pub fn has_uncommitted(&self) -> bool {
@@ -235,11 +246,6 @@ impl<I: TextIndex> Indexer<I> {
         &mut self.index
     }
 
-    /// Identifies the events that a slot holds, and the fields that are chosen for it.
-    fn digest(&self, slot: Slot) -> Option<u64> {
-        Some(self.clocks.get(&slot.0)?.digest() ^ self.choices.get(&slot)?.digest())
-    }
-
     fn check(&mut self, now: Mono, result: Result<(), String>) {
         if let Err(error) = result {
             self.fail(now, error);
@@ -248,40 +254,31 @@ impl<I: TextIndex> Indexer<I> {
 
     fn on_feed(&mut self, now: Mono, feed: Feed) -> Result<(), String> {
         match feed {
-            Feed::Clock(partition, clock) => drop(self.clocks.insert(partition, clock)),
-            Feed::Open { slot, settings, choice, is_empty, is_untouched } => {
-                self.choices.insert(slot, choice);
-                let digest = self.digest(slot).map(|digest| (settings, digest));
-                let saved = self.saved.remove(&slot);
+            Feed::Open { slot, indexing, is_empty, recovered } => {
+                let digest = recovered.map(|clock| digest(clock, &indexing));
+                let saved = self.saved.remove(&slot).flatten();
                 let until = self.saved_until.unwrap_or(now.plus_ms(SAVED_KEPT_MS));
                 self.saved_until = (!self.saved.is_empty()).then_some(until);
-                self.slots.entry(slot).or_insert((settings, State::Current)).0 = settings;
+                self.set_state(slot, State::Current);
+                self.slots.insert(slot, (indexing, State::Current));
                 if is_empty {
-                    self.set_state(slot, State::Current);
                     self.must_commit = true;
                     return self.clear(now, slot);
                 }
-                let is_saved = is_untouched && saved.is_some() && saved == digest;
-                self.set_state(slot, if is_saved { State::Current } else { State::Behind(now) });
+                if saved.is_none() || saved != digest {
+                    self.set_state(slot, State::Behind(now));
+                }
             }
             Feed::Close(slot) => return self.close(now, slot),
-            Feed::Change { partition, dots, document } => {
-                if let Some(clock) = self.clocks.get_mut(&partition) {
-                    dots.into_iter().for_each(|dot| clock.add(dot));
-                }
-                let Some(document) = document else { return Ok(()) };
+            Feed::Change(partition, document) => {
                 if let Some(walk) = self.walks.get_mut(&(partition, document.key.bucket)) {
                     walk.changed.insert(document.key.clone());
+                    walk.unmet.remove(&document.id());
                 }
                 let due = now.plus_ms(INDEX_COLLECTION_DELAY_MS);
                 return self.on_document(now, partition, &document, due);
             }
-            Feed::Lost(partition, dots) => {
-                self.clocks.entry(partition).and_modify(|clock| clock.join(&dots));
-                for slot in self.slots_of(partition) {
-                    self.set_state(slot, State::Behind(now));
-                }
-            }
+            Feed::Lost(slot) => self.set_state(slot, State::Behind(now)),
             Feed::Page(request, page) => return self.on_page(now, request, page),
             Feed::Text(partition, key, text) => return self.on_text(now, partition, key, text),
         }
@@ -326,9 +323,8 @@ impl<I: TextIndex> Indexer<I> {
                 self.replace(now, partition, &document)
             }
             None if self.outdated.on_failure(now, partition, key.clone()) => {
-                // A value that is not UTF-8 is counted as skipped.
-                let values = vec![(Bytes::from_static(&[0xff]), 0)];
-                self.replace(now, partition, &Document { key, values, has_head: true })
+                let nothing = Document::new(key, vec![(Bytes::new(), 0)]);
+                self.replace(now, partition, &Document { is_cut: true, ..nothing })
             }
             Some(_) | None => Ok(()),
         }
@@ -337,11 +333,7 @@ impl<I: TextIndex> Indexer<I> {
     fn close(&mut self, now: Mono, slot: Slot) -> Result<(), String> {
         self.set_state(slot, State::Current);
         self.slots.remove(&slot);
-        self.choices.remove(&slot);
         self.outdated.forget(slot);
-        if self.slots_of(slot.0).is_empty() {
-            self.clocks.remove(&slot.0);
-        }
         if self.slots.is_empty() {
             self.rebuild(now);
             return Ok(());
@@ -359,11 +351,20 @@ impl<I: TextIndex> Indexer<I> {
         let walk = self.walks.get_mut(&slot).filter(|walk| walk.serial == request.serial);
         let Some(walk) = walk else { return Ok(()) };
         let changed = std::mem::take(&mut walk.changed);
-        let Some((documents, next)) = page else {
+        let Some((mut documents, next)) = page else {
             self.set_state(slot, State::Behind(now.plus_ms(RETRY_MS)));
             return Ok(());
         };
-        for document in documents.iter().filter(|document| !changed.contains(&document.key)) {
+        let (Indexing { settings, choice, .. }, _) = &self.slots[&slot];
+        documents.retain(|document| {
+            if changed.contains(&document.key) || !choice.covers(&document.key.bytes) {
+                return false;
+            }
+            let digest =
+                (!document.values.is_empty()).then(|| document.digest((*settings, choice)));
+            walk.unmet.remove(&document.id()) != digest || document.has_head
+        });
+        for document in &documents {
             self.on_document(now, request.partition, document, now)?;
         }
         if let Some(walk) = self.walks.get_mut(&slot) {
@@ -374,17 +375,21 @@ impl<I: TextIndex> Indexer<I> {
     }
 
     /// Continues or ends the walks whose last page is indexed with all its texts.
-    fn resume_walks(&mut self, out: &mut Vec<Outgoing>) {
+    fn resume_walks(&mut self, now: Mono, out: &mut Vec<Outgoing>) {
         let mut ended = Vec::new();
         for (&slot, walk) in &mut self.walks {
             match walk.pause.take_if(|(serial, _)| self.outdated.obstacle(slot, *serial).is_none())
             {
                 Some((_, Some(next))) => out.push(Outgoing::Page(next)),
-                Some((_, None)) => ended.push(slot),
+                Some((_, None)) => ended.push((slot, std::mem::take(&mut walk.unmet))),
                 None => {}
             }
         }
-        for slot in ended {
+        for (slot, deleted) in ended {
+            for key in deleted.into_keys() {
+                self.note_change(now, slot);
+                self.index.remove(key);
+            }
             sometimes!("a search index caught up by walking a partition");
             self.set_state(slot, State::Current);
             self.must_commit = true;
@@ -394,7 +399,6 @@ impl<I: TextIndex> Indexer<I> {
     fn on_ask(&mut self, now: Mono, ask: Ask, out: &mut Vec<Outgoing>) {
         let Ask { asker, deadline, request } = ask;
         let answer = match request {
-            IndexRequest::Clocks => IndexAnswer::Clocks(self.clocks.clone()),
             IndexRequest::Read(read) => {
                 let serial = self.outdated.serial();
                 if read.fresh {
@@ -409,12 +413,9 @@ impl<I: TextIndex> Indexer<I> {
             IndexRequest::Embed(embedder, text) => {
                 return out.push(Outgoing::Embed(asker, embedder, text));
             }
-            IndexRequest::Describe { query, language, candidates, selection } => {
-                let query = query.and_then(|query| selection.parse(&query, language).ok());
-                let filter = selection.filter(language).ok().flatten();
-                let queries = (query.as_ref(), filter.as_ref());
-                let describe = |it| snippet::describe(it, queries, (language, &selection.choice));
-                IndexAnswer::Described(candidates.iter().map(describe).collect())
+            IndexRequest::Describe(request) => {
+                let subject = Subject::Describe(request);
+                return out.push(Outgoing::Inquiry(Inquiry { asker, deadline, subject }));
             }
             IndexRequest::Rebuild => {
                 self.rebuild(now);
@@ -444,40 +445,33 @@ impl<I: TextIndex> Indexer<I> {
         if must_wait {
             return self.held.push(held);
         }
-        let HeldRead { asker, read, mut refused, .. } = held;
-        let findings = self.find(&read).unwrap_or_else(|error| {
+        let HeldRead { asker, deadline, mut read, mut refused, .. } = held;
+        let bucket = read.scope.bucket;
+        let is_dirty = |&id: &PartitionId| self.dirty.contains(&(bucket, id));
+        if (self.must_commit || read.fresh && !planted(Bug::FreshSearchUncommitted))
+            && read.scope.partitions.iter().any(is_dirty)
+            && let Err(error) = self.commit()
+        {
             self.fail(now, error);
-            refused.extend(read.scope.partitions.iter().map(|&id| (id, Refusal::Indexing)));
-            Findings::default()
-        });
-        out.push(Outgoing::Answer(
-            asker,
-            IndexAnswer::Read { refused, findings: Box::new(findings) },
-        ));
-    }
-
-    fn find(&mut self, read: &IndexRead) -> Result<Findings, String> {
-        if read.scope.partitions.is_empty() {
-            return Ok(Findings::default());
+            refused.extend(read.scope.partitions.drain(..).map(|id| (id, Refusal::Indexing)));
         }
-        if self.must_commit || read.fresh && !planted(Bug::FreshSearchUncommitted) {
-            self.commit()?;
-        }
-        self.index.read(&read.scope, &read.task)
+        let snapshot = self.index.snapshot(deadline.ms_since(now) + 1);
+        let subject = Subject::Read(Box::new(read), refused, snapshot);
+        out.push(Outgoing::Inquiry(Inquiry { asker, deadline, subject }));
     }
 
     fn refusal(&self, read: &IndexRead, partition: PartitionId) -> Option<Refusal> {
-        let current = (read.scope.settings, State::Current);
-        let (slot, selection) = ((partition, read.scope.bucket), &read.scope.selection);
-        if self.slots.get(&slot) != Some(&current) || *self.choices[&slot] != selection.choice {
+        let Scope { bucket, settings, selection, .. } = &read.scope;
+        let is_current = self.slots.get(&(partition, *bucket)).is_some_and(|(own, state)| {
+            *state == State::Current && own.settings == *settings && *own.choice == selection.choice
+        });
+        if !is_current {
             let is_full = self.index.lacks_space();
             return Some(if is_full { Refusal::DiskFull } else { Refusal::Indexing });
         }
-        if let Some(wanted) = read.wanted.get(&partition)
-            && self.clocks.get(&partition).is_none_or(|clock| clock.lacks(wanted) > 0)
-        {
+        if read.wanted.contains_key(&partition) {
             sometimes!("a replica lacked writes that a search had to see");
-            return Some(Refusal::Stale).filter(|_| !planted(Bug::SearchIgnoresClocks));
+            return Some(Refusal::Stale);
         }
         let Task::Rank { meaning: Some((embedding, _)), .. } = &read.task else { return None };
         (!self.index.has_model(embedding.model)).then_some(Refusal::Model)
@@ -488,14 +482,16 @@ impl<I: TextIndex> Indexer<I> {
             let saved = std::mem::take(&mut self.saved);
             saved.into_keys().try_for_each(|slot| self.clear(now, slot))?;
         }
-        while self.walks.len() < INDEX_WALKS_MAX
-            && let Some(&(_, slot)) = self.behind.first().filter(|(at, _)| *at <= now)
+        while let Some((_, slot @ (partition, bucket))) = self.next_walk().filter(|it| it.0 <= now)
         {
+            if self.dirty.contains(&(bucket, partition)) {
+                self.commit()?;
+            }
+            let (unmet, serial) = (self.index.inventory(slot)?, self.next_serial + 1);
             self.set_state(slot, State::Walking);
-            self.clear(now, slot)?;
-            self.next_serial += 1;
-            let (serial, (partition, bucket)) = (self.next_serial, slot);
-            self.walks.insert(slot, Walk { serial, changed: BTreeSet::new(), pause: None });
+            self.outdated.forget(slot);
+            self.next_serial = serial;
+            self.walks.insert(slot, Walk { serial, unmet, changed: BTreeSet::new(), pause: None });
             out.push(Outgoing::Page(PageRequest { partition, bucket, from: Token(0), serial }));
         }
         while let Some((partition, key)) = self.outdated.begin_read(now) {
@@ -507,25 +503,34 @@ impl<I: TextIndex> Indexer<I> {
         Ok(())
     }
 
+    /// The walk that may begin next, and when. A bucket that has none need not wait for others.
+    fn next_walk(&self) -> Option<(Mono, Slot)> {
+        let has_room = |bucket: BucketId| {
+            self.walks.len() < INDEX_WALKS_MAX || self.walks.keys().all(|slot| slot.1 != bucket)
+        };
+        let open = self.behind.iter().filter(|(bucket, _)| has_room(**bucket));
+        open.filter_map(|(&bucket, slots)| slots.first().map(|&(at, id)| (at, (id, bucket)))).min()
+    }
+
     fn replace(&mut self, now: Mono, id: PartitionId, document: &Document) -> Result<(), String> {
-        match self.slots.get(&(id, document.key.bucket)) {
-            None | Some((_, State::Behind(_))) => Ok(()),
-            Some(&(settings, State::Walking | State::Current)) => {
-                self.note_change(now);
-                let choice = &self.choices[&(id, document.key.bucket)];
-                self.index.replace(id, (settings, choice), document)
-            }
+        let slot = (id, document.key.bucket);
+        if matches!(self.slots.get(&slot), None | Some((_, State::Behind(_)))) {
+            return Ok(());
         }
+        self.note_change(now, slot);
+        let (Indexing { settings, choice, .. }, _) = &self.slots[&slot];
+        self.index.replace(id, (*settings, choice), document)
     }
 
     fn clear(&mut self, now: Mono, slot: Slot) -> Result<(), String> {
-        self.note_change(now);
+        self.note_change(now, slot);
         self.outdated.forget(slot);
         self.index.clear(slot)
     }
 
-    fn note_change(&mut self, now: Mono) {
+    fn note_change(&mut self, now: Mono, (partition, bucket): Slot) {
         self.uncommitted += 1;
+        self.dirty.insert((bucket, partition));
         self.commit_at.get_or_insert(now.plus_ms(INDEX_COMMIT_MS));
     }
 
@@ -535,6 +540,7 @@ impl<I: TextIndex> Indexer<I> {
             self.error = None;
         }
         (self.uncommitted, self.must_commit) = (0, false);
+        self.dirty.clear();
         Ok(())
     }
 
@@ -542,6 +548,7 @@ impl<I: TextIndex> Indexer<I> {
     fn rebuild(&mut self, at: Mono) {
         self.index.reset();
         self.saved.clear();
+        self.dirty.clear();
         self.outdated.clear();
         (self.saved_until, self.commit_at, self.uncommitted) = (None, None, 0);
         self.error = None;
@@ -554,16 +561,20 @@ impl<I: TextIndex> Indexer<I> {
     fn set_state(&mut self, slot: Slot, new: State) {
         let Some((_, state)) = self.slots.get_mut(&slot) else { return };
         if let State::Behind(at) = std::mem::replace(state, new) {
-            self.behind.remove(&(at, slot));
+            let slots = self.behind.get_mut(&slot.1).expect("a slot that is behind is listed");
+            slots.remove(&(at, slot.0));
+            if slots.is_empty() {
+                self.behind.remove(&slot.1);
+            }
         }
         self.walks.remove(&slot);
         if let State::Behind(at) = new {
-            self.behind.insert((at, slot));
+            self.behind.entry(slot.1).or_default().insert((at, slot.0));
         }
     }
+}
 
-    fn slots_of(&self, partition: PartitionId) -> Vec<Slot> {
-        let from = self.slots.range((partition, BucketId(0))..).map(|(&slot, _)| slot);
-        from.take_while(|slot| slot.0 == partition).collect()
-    }
+/// Identifies what a current slot holds, given the digest of its partition's clock.
+fn digest(clock: u64, Indexing { settings, choice, rules }: &Indexing) -> u64 {
+    clock ^ settings.digest() ^ choice.digest() ^ rules
 }

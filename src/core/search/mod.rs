@@ -8,16 +8,18 @@
 //!
 //! Shards feed every durable change into the [`Inbox`] before they tell anybody about it, and
 //! requests of search coordinators (`shard::search`) join the same queue. The index is derived
-//! data: it may lag or be discarded, because coordinators check every hit against the store.
+//! data: it may be discarded, and coordinators check every hit against the store.
 
 pub mod analyzer;
 mod collections;
 pub(crate) mod cursor;
+mod document;
 pub mod fields;
 #[cfg(test)]
 mod fuzz;
 mod inbox;
 mod indexer;
+mod inquiry;
 mod lexer;
 pub mod naive;
 pub(crate) mod plan;
@@ -31,6 +33,8 @@ pub(crate) mod snippet;
 mod tests;
 mod warning;
 
-pub(crate) use inbox::{Ask, Feed};
-pub use inbox::{Document, Inbox, Job, Slot, Work};
-pub use indexer::{Checkpoint, Indexer, Outgoing, TextIndex};
+pub use document::{Document, KeyId, key_id};
+pub(crate) use inbox::{Ask, Feed, Indexing};
+pub use inbox::{Inbox, Job, Slot, Work};
+pub use indexer::{Checkpoint, Indexer, Inventory, Outgoing, TextIndex};
+pub use inquiry::{Inquiry, Snapshot};

@@ -20,18 +20,28 @@ use crate::search::fields::Record;
 use crate::search::protocol::{Candidate, Embedding, Findings, Ranking, Scope, Statistics, Task};
 use crate::search::query::{Analyzed, Leaf, Query};
 use crate::search::selection::{Details, Place, Selection, Tally};
-use crate::search::{Document, Slot, TextIndex};
+use crate::search::{Document, Inventory, KeyId, Slot, Snapshot, TextIndex};
 
 /// The fingerprint of the one model that all simulated nodes have.
 const MODEL: u64 = 1;
 
-type Documents = BTreeMap<Key, (PartitionId, Arc<[Value]>)>;
+#[derive(Clone, Debug, Default)]
+struct Documents(BTreeMap<Key, Arc<Indexed>>);
+
+#[derive(Debug)]
+struct Indexed {
+    id: KeyId,
+    partition: PartitionId,
+    digest: u64,
+    is_cut: bool,
+    values: Vec<Value>,
+}
 
 /// An index in memory, which a crash empties.
 #[derive(Debug, Default)]
 pub struct NaiveIndex {
     pending: Documents,
-    committed: Documents,
+    committed: Arc<Documents>,
     /// The number of commits after which one fails.
     pub fails_after: Option<u32>,
 }
@@ -40,6 +50,7 @@ pub struct NaiveIndex {
 struct Value {
     /// `None` = it is not UTF-8.
     text: Option<Text>,
+    from_ms: u64,
     expiry_ms: u64,
 }
 
@@ -87,15 +98,33 @@ impl TextIndex for NaiveIndex {
             vector: embed(record.embedded()).vector,
             record,
         };
-        let values = document.values.iter();
-        let values = values
-            .map(|(value, at)| Value { text: record(value, choice).map(analyze), expiry_ms: *at });
-        self.pending.insert(document.key.clone(), (partition, values.collect()));
+        let values = document.spans().map(|(value, from_ms, expiry_ms)| Value {
+            text: record(value, choice).map(analyze),
+            from_ms,
+            expiry_ms,
+        });
+        let (id, digest) = (document.id(), document.digest((settings, choice)));
+        let indexed =
+            Indexed { id, partition, digest, is_cut: document.is_cut, values: values.collect() };
+        if indexed.values.is_empty() {
+            self.pending.0.remove(&document.key);
+        } else {
+            self.pending.0.insert(document.key.clone(), Arc::new(indexed));
+        }
         Ok(())
     }
 
+    fn remove(&mut self, key: KeyId) {
+        self.pending.0.retain(|_, indexed| indexed.id != key);
+    }
+
+    fn inventory(&self, slot: Slot) -> Result<Inventory, String> {
+        let own = self.committed.0.iter().filter(|(key, it)| (it.partition, key.bucket) == slot);
+        Ok(own.map(|(_, indexed)| (indexed.id, indexed.digest)).collect_map())
+    }
+
     fn clear(&mut self, slot: Slot) -> Result<(), String> {
-        self.pending.retain(|key, (partition, _)| (*partition, key.bucket) != slot);
+        self.pending.0.retain(|key, indexed| (indexed.partition, key.bucket) != slot);
         Ok(())
     }
 
@@ -104,13 +133,12 @@ impl TextIndex for NaiveIndex {
             return Err("a simulated error".to_owned());
         }
         self.fails_after = self.fails_after.map(|commits| commits - 1);
-        self.committed.clone_from(&self.pending);
+        self.committed = Arc::new(self.pending.clone());
         Ok(())
     }
 
     fn reset(&mut self) {
-        self.pending.clear();
-        self.committed.clear();
+        (self.pending, self.committed) = Default::default();
     }
 
     fn has_model(&self, model: u64) -> bool {
@@ -121,18 +149,31 @@ impl TextIndex for NaiveIndex {
         false
     }
 
-    fn read(&mut self, scope: &Scope, task: &Task) -> Result<Findings, String> {
+    fn snapshot(&self, _left_ms: u64) -> Box<dyn Snapshot> {
+        Box::new(Arc::clone(&self.committed))
+    }
+}
+
+impl Snapshot for Arc<Documents> {
+    fn await_vectors(&self, _scope: &Scope) -> Result<BTreeSet<PartitionId>, String> {
+        Ok(BTreeSet::new())
+    }
+
+    fn read(&self, scope: &Scope, task: &Task) -> Result<Findings, String> {
         let (mut findings, mut texts) = (Findings::default(), Vec::new());
-        for (key, (partition, values)) in &self.committed {
+        for (key, indexed) in &self.0 {
+            let Indexed { partition, is_cut, values, .. } = &**indexed;
             let has_prefix = scope.prefixes.iter().any(|prefix| key.bytes.starts_with(prefix));
             if !has_prefix && !scope.prefixes.is_empty() {
                 continue;
             }
             let is_visible = |value: &&Value| {
-                let is_live = !has_expired(value.expiry_ms, scope.unix_ms);
+                let is_live =
+                    value.from_ms <= scope.unix_ms && !has_expired(value.expiry_ms, scope.unix_ms);
                 is_live && key.bucket == scope.bucket && scope.partitions.contains(partition)
             };
             for value in values.iter().filter(is_visible) {
+                findings.cut = findings.cut.or(is_cut.then(|| key.bytes.clone()));
                 findings.skipped += u64::from(value.text.is_none());
                 texts.extend(value.text.iter().map(|text| (key, text)));
             }
@@ -162,7 +203,7 @@ impl TextIndex for NaiveIndex {
                 if let Some((query, statistics)) = text {
                     let query = parse(query)?;
                     let score = |text: &Text| score(text, &query, statistics);
-                    findings.by_text = rank(&texts, wanted, details, score);
+                    findings.by_text = rank(&texts, wanted, details, score, |it| (it.hash, true));
                 }
                 if let Some((embedding, threshold)) = meaning {
                     let dot = |text: &Text| {
@@ -170,7 +211,13 @@ impl TextIndex for NaiveIndex {
                     };
                     let score =
                         |text: &Text| Some(dot(text)).filter(|score: &Score| score >= threshold);
-                    findings.by_meaning = rank(&texts, wanted, details, score);
+                    let query = text.as_ref().map(|(query, _)| parse(query)).transpose()?;
+                    let identify = |record: &Record| {
+                        let matches =
+                            |query: &Query| query.matches(&Analyzed::of(record, language));
+                        (text_hash(record.embedded()), query.as_ref().is_some_and(matches))
+                    };
+                    findings.by_meaning = rank(&texts, wanted, details, score, identify);
                 }
             }
         }
@@ -221,6 +268,7 @@ fn rank(
     (selection, depth): (&Selection, usize),
     details: &mut Details,
     score: impl Fn(&Text) -> Option<Score>,
+    identify: impl Fn(&Record) -> (u64, bool),
 ) -> Ranking {
     let mut found = Vec::new();
     let mut tallies = vec![Tally::new(); selection.counted.len()];
@@ -238,7 +286,8 @@ fn rank(
                 Place::of(sort, record.sort_value(it, sort))
             }
         };
-        found.push((place, Candidate { score, key: key.clone(), text_hash: record.hash }));
+        let (text_hash, is_match) = identify(record);
+        found.push((place, Candidate { score, key: key.clone(), text_hash, is_match }));
     }
     for (field, tally) in selection.counted.iter().zip(tallies) {
         details.set_counts(field, tally);

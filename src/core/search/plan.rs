@@ -33,6 +33,8 @@ pub(crate) struct Plan {
     pub(crate) question: Option<String>,
     pub(crate) selection: Selection,
     pub(crate) warnings: Vec<String>,
+    /// Why the indexes cannot answer it completely.
+    pub(crate) gap: Option<String>,
     /// Whether a warning is about a field that no value has.
     lacks_field: bool,
     /// Identifies the search in its cursors; `None` = it has no pages.
@@ -220,7 +222,7 @@ impl Plan {
     /// Warns about chosen fields that no value has, and takes the others out of the schema.
     fn check_choice(&mut self, search: &Search) {
         let Selection { schema, choice, .. } = &mut self.selection;
-        if *choice == FieldChoice::default() {
+        if choice.searched.is_empty() && choice.embedded.is_empty() {
             return;
         }
         let has_words = self.is_scored || !matches!(search.goal, Goal::Text(_));
@@ -256,7 +258,7 @@ impl Plan {
             self.warnings.push(format!("{problem}, so nothing is {verb} by it"));
         }
         if beyond_limits > 0 && (self.lacks_field || !schema.is_empty()) {
-            self.warnings.push(format!(
+            self.gap = Some(format!(
                 "{beyond_limits} value(s) exceed the limits on fields ({FIELD_NAMES_MAX} names, \
                  {FIELD_VALUES_MAX} values, {FIELD_DEPTH_MAX} levels), so some of their fields \
                  are not indexed"

@@ -26,24 +26,15 @@ pub struct Asker {
 /// A request to an index. `Embed`, `Describe` and `Rebuild` go only to the coordinator's own node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum IndexRequest {
-    /// The clocks of all partitions that the node indexes.
-    Clocks,
     Read(Box<IndexRead>),
     Embed(Embedder, String),
-    /// Checks candidates against their current values, and makes snippets.
-    Describe {
-        query: Option<TextQuery>,
-        language: Language,
-        candidates: Vec<Current>,
-        selection: Box<Selection>,
-    },
+    Describe(Box<Describe>),
     Rebuild,
 }
 
 /// The answer to the [`IndexRequest`] in the same position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexAnswer {
-    Clocks(Clocks),
     /// The findings cover exactly the partitions that were asked for and are not refused.
     Read {
         refused: Vec<(PartitionId, Refusal)>,
@@ -51,9 +42,18 @@ pub enum IndexAnswer {
     },
     /// The vector, or why this node has no model.
     Embedded(Result<Embedding, String>),
-    /// For each candidate; `None` = it is not a hit.
-    Described(Vec<Vec<Description>>),
+    /// For each candidate, a snippet of each of its values up to the first that is no hit.
+    Described(Vec<Vec<Snippet>>),
     Rebuilding,
+}
+
+/// Checks candidates against their current values, and makes snippets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Describe {
+    pub(crate) query: Option<TextQuery>,
+    pub(crate) language: Language,
+    pub(crate) candidates: Vec<Current>,
+    pub(crate) selection: Selection,
 }
 
 /// A task over some partitions of one bucket.
@@ -63,8 +63,10 @@ pub(crate) struct IndexRead {
     pub(crate) task: Task,
     /// Whether all changes that were queued before this request must be visible to it.
     pub(crate) fresh: bool,
-    /// The events that the index must hold.
+    /// The events that the index must hold. The inbox leaves only those that it lacks.
     pub(crate) wanted: Clocks,
+    /// Whether a partition is refused in which a value has no vector yet.
+    pub(crate) needs_vectors: bool,
 }
 
 /// The documents that a task looks at.
@@ -112,6 +114,8 @@ pub enum Refusal {
     Silent,
     /// It cannot build its index for lack of disk space.
     DiskFull,
+    /// Some of its values have no vector yet.
+    Unembedded,
 }
 
 /// A unit vector, and the fingerprint of the model that made it.
@@ -131,6 +135,8 @@ pub struct Findings {
     pub skipped: u64,
     /// Texts that have no vector yet.
     pub unembedded: u64,
+    /// The first key of a collection that is indexed only in part.
+    pub cut: Option<Bytes>,
     pub details: Details,
 }
 
@@ -155,21 +161,17 @@ pub struct Ranking {
 pub struct Candidate {
     pub key: Key,
     pub score: Score,
+    /// The hash of the value, or in a ranking by meaning of the text that was embedded.
     pub text_hash: u64,
+    /// Whether the value matches the query by words.
+    pub is_match: bool,
 }
 
-/// The live values of a candidate's key, and the hash of the text that was indexed.
+/// What GET shows of a candidate's key, now and as its values expire, and the candidate's hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Current {
     pub(crate) text_hash: u64,
     pub(crate) values: Vec<Bytes>,
-}
-
-/// One of the current values that makes a candidate a hit, and its snippet.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Description {
-    pub(crate) sibling: usize,
-    pub(crate) snippet: Snippet,
 }
 
 /// Asks a shard for the keys of a bucket in one partition, from a token on.
@@ -198,6 +200,7 @@ impl Findings {
         }
         add(&mut self.skipped, other.skipped);
         add(&mut self.unembedded, other.unembedded);
+        self.cut = self.cut.take().into_iter().chain(other.cut).min();
         self.details.add(other.details);
     }
 }

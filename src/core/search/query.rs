@@ -9,7 +9,7 @@
 use std::ops::Range;
 use std::vec;
 
-use super::analyzer::{Word, is_unspaced, stems, words};
+use super::analyzer::{Stemmed, Word, is_unspaced, stemmed, stems, words};
 use super::fields::condition::Condition;
 use super::fields::{Kinds, Part, Record, Schema};
 use super::lexer::{Lexed, Token, lex};
@@ -47,12 +47,12 @@ pub enum Leaf {
 
 /// A value, ready to be matched without an index.
 #[derive(Debug, Default)]
-pub struct Analyzed {
-    pub words: Vec<Word>,
+pub(crate) struct Analyzed {
+    pub(super) words: Vec<Word>,
     /// For each word.
-    pub stems: Vec<Vec<String>>,
+    stems: Vec<Vec<String>>,
     /// For each word, the start of the string that it is in.
-    pub pieces: Vec<usize>,
+    pieces: Vec<usize>,
     parts: Vec<(Part, Self)>,
 }
 
@@ -341,10 +341,10 @@ impl Leaf {
 
 impl Analyzed {
     /// The words of a record, without its fields.
-    pub fn words_of(record: &Record, language: Language) -> Self {
+    pub(super) fn words_of(record: &Record, language: Language) -> Self {
         let mut analyzed = Self::default();
         for piece in &record.pieces {
-            analyzed.add_piece(&record.text, piece.clone(), language);
+            analyzed.add_piece(piece.start, stemmed(&record.text[piece.clone()], language));
         }
         analyzed
     }
@@ -358,24 +358,25 @@ impl Analyzed {
         }
     }
 
-    /// The words of one value of a field.
-    pub fn of_part(part: &Part, language: Language) -> Self {
+    /// The words of a text that is all one piece.
+    pub(super) fn of_text(text: &str, language: Language) -> Self {
         let mut analyzed = Self::default();
-        if let Some(spelling) = part.spelling() {
-            analyzed.words.push(Word { range: 0..spelling.len(), text: spelling.to_owned() });
-            analyzed.stems.push(Vec::new());
-            analyzed.pieces.push(0);
-        } else {
-            analyzed.add_piece(&part.text, 0..part.text.len(), language);
-        }
+        analyzed.add_piece(0, stemmed(text, language));
         analyzed
     }
 
-    fn add_piece(&mut self, text: &str, piece: Range<usize>, language: Language) {
-        for mut word in words(&text[piece.clone()]) {
-            word.range = piece.start + word.range.start..piece.start + word.range.end;
-            self.stems.push(stems(language, text, &word));
-            self.pieces.push(piece.start);
+    /// The words of one value of a field.
+    fn of_part(part: &Part, language: Language) -> Self {
+        let mut analyzed = Self::default();
+        analyzed.add_piece(0, part.words(language));
+        analyzed
+    }
+
+    fn add_piece(&mut self, start: usize, words: impl Iterator<Item = Stemmed>) {
+        for (mut word, stems) in words {
+            word.range = start + word.range.start..start + word.range.end;
+            self.stems.push(stems);
+            self.pieces.push(start);
             self.words.push(word);
         }
     }

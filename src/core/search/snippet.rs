@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
+use super::analyzer::{text_hash, truncated};
 use super::fields::Record;
-use super::protocol::{Current, Description};
-use super::query::{Analyzed, Query};
-use crate::api::search::fields::FieldChoice;
+use super::protocol::{Current, Describe};
+use super::query::{Analyzed, Leaf, Query};
 use crate::api::search::{Language, Snippet};
 use crate::ordering::OrderBy;
 
@@ -13,41 +13,64 @@ use crate::ordering::OrderBy;
 const SNIPPET_BYTES: usize = 200;
 /// How much text a snippet shows before its first match, in bytes.
 const LEAD_BYTES: usize = 40;
+/// The most text that is analysed for a snippet, in bytes.
+const SECTION_BYTES: usize = 128 * 1024;
 
-/// The siblings that make a candidate a hit: first the one that was indexed, then those that match
-/// the query too, so that a key which changes all the time is still found.
-pub(crate) fn describe(
-    current: &Current,
-    (query, filter): (Option<&Query>, Option<&Query>),
-    (language, choice): (Language, &FieldChoice),
-) -> Vec<Description> {
-    let values = current.values.iter().enumerate();
-    let (indexed, others): (Vec<_>, Vec<_>) = values
-        .filter_map(|(sibling, value)| Some((sibling, Record::new(value, choice)?)))
-        .partition(|(_, record)| record.hash == current.text_hash);
-    let matches = |(_, record): &(usize, Record)| {
-        query.is_some_and(|query| {
-            let analyzed = Analyzed::of(record, language);
-            query.matches(&analyzed) && filter.is_none_or(|filter| filter.matches(&analyzed))
-        })
+/// The snippets of each candidate. A value is a hit if it is the one that was indexed. So is one
+/// that has changed but still matches, so that a key which changes all the time is still found.
+pub(super) fn describe_all(request: &Describe) -> Vec<Vec<Snippet>> {
+    let Describe { query, language, candidates, selection } = request;
+    let query = query.as_ref().and_then(|query| selection.parse(query, *language).ok());
+    let filter = selection.filter(*language).ok().flatten();
+    let is_hit = |record: &Record, indexed: u64| {
+        record.hash == indexed || {
+            let analyzed = Analyzed::of(record, *language);
+            let matches = |query: &Query| query.matches(&analyzed);
+            (text_hash(record.embedded()) == indexed || query.as_ref().is_some_and(matches))
+                && filter.as_ref().is_none_or(matches)
+        }
     };
-    let hits = indexed.into_iter().chain(others.into_iter().filter(matches));
-    hits.map(|(sibling, it)| Description { sibling, snippet: snippet(&it, query, language) })
-        .collect()
+    let describe = |Current { text_hash, values }: &Current| {
+        let records = values.iter().map_while(|value| Record::new(value, &selection.choice));
+        let hits = records.take_while(|record| is_hit(record, *text_hash));
+        hits.map(|record| snippet(&record, query.as_ref(), *language)).collect()
+    };
+    candidates.iter().map(describe).collect()
 }
 
 /// The part of a record's text with the most matches, or its beginning if there are none.
 pub(super) fn snippet(record: &Record, query: Option<&Query>, language: Language) -> Snippet {
-    let (text, analyzed) = (record.text.as_str(), Analyzed::words_of(record, language));
     let leaves = query.map(Query::scored_leaves).unwrap_or_default();
-    let matches = merged(leaves.iter().flat_map(|leaf| leaf.occurrences(&analyzed)).collect());
+    if record.text.len() <= SECTION_BYTES {
+        return excerpt(&record.text, &Analyzed::words_of(record, language), &leaves);
+    }
+    let section = promising_section(&record.text, &leaves);
+    excerpt(section, &Analyzed::of_text(section, language), &leaves)
+}
+
+/// The section of a long text in which one of the words first occurs as it is spelled.
+fn promising_section<'a>(text: &'a str, leaves: &[&Leaf]) -> &'a str {
+    let lower = text.to_ascii_lowercase();
+    let spellings = leaves.iter().filter_map(|leaf| match leaf {
+        // A stemmer may change the last letter.
+        Leaf::Stem(stem) if !lower.contains(stem) => Some(truncated(stem, stem.len() - 1)),
+        Leaf::Stem(word) | Leaf::Prefix(word) => Some(word),
+        Leaf::Phrase(words) => words.first().map(String::as_str),
+    });
+    let first = spellings.filter_map(|word| lower.find(word)).min().unwrap_or(0);
+    let from = text.floor_char_boundary(first.saturating_sub(SNIPPET_BYTES));
+    truncated(&text[from..], SECTION_BYTES)
+}
+
+fn excerpt(text: &str, analyzed: &Analyzed, leaves: &[&Leaf]) -> Snippet {
+    let matches = merged(leaves.iter().flat_map(|leaf| leaf.occurrences(analyzed)).collect());
     let density = |&first: &usize| {
         let end = matches[first].start + SNIPPET_BYTES - LEAD_BYTES;
         matches[first..].partition_point(|other| other.start < end)
     };
     // The last maximum wins, so the search runs backwards to prefer the earliest.
     let best = (0..matches.len()).rev().max_by_key(density).map(|first| &matches[first]);
-    let window = window(text, &analyzed, best.map_or(0, |best| best.start));
+    let window = window(text, analyzed, best.map_or(0, |best| best.start));
     let offset = |at: usize| text[window.start..at.min(window.end)].chars().count();
     let shown = matches.iter().filter(|found| window.contains(&found.start));
     let highlights = shown.map(|found| (offset(found.start), offset(found.end))).collect();

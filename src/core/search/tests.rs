@@ -177,8 +177,8 @@ impl Rig {
     fn walking(queue_bytes: usize) -> (Self, protocol::PageRequest) {
         let indexer = Indexer::new(NaiveIndex::default(), Checkpoint::default());
         let mut rig = Self { inbox: Inbox::new(queue_bytes), indexer };
-        let (settings, choice) = Default::default();
-        rig.feed(Feed::Open { slot: SLOT, settings, choice, is_empty: false, is_untouched: true });
+        let indexing = Indexing::default();
+        rig.feed(Feed::Open { slot: SLOT, indexing, is_empty: false, recovered: None });
         let request = rig.page_request();
         (rig, request)
     }
@@ -189,7 +189,7 @@ impl Rig {
 
     fn change(&mut self, key: &'static str, value: &'static str) {
         let document = Some(document(key, value));
-        self.feed(Feed::Change { partition: SLOT.0, dots: Dots::new(), document });
+        self.inbox.push(Job::Change(SLOT.0, Dots::new(), document));
     }
 
     fn step(&mut self) -> Option<Outgoing> {
@@ -205,7 +205,7 @@ impl Rig {
 
     /// A write to the paged collection `k`.
     fn change_head(&mut self) {
-        self.feed(Feed::Change { partition: SLOT.0, dots: Dots::new(), document: Some(head()) });
+        self.inbox.push(Job::Change(SLOT.0, Dots::new(), Some(head())));
     }
 
     fn text(&mut self, text: Option<&'static str>) {
@@ -223,7 +223,8 @@ impl Rig {
             selection: Selection::default(),
         };
         let task = Task::Terms { prefix: String::new(), after: String::new(), limit: 9 };
-        let read = IndexRead { scope, task, fresh: true, wanted: protocol::Clocks::new() };
+        let wanted = protocol::Clocks::new();
+        let read = IndexRead { scope, task, fresh: true, wanted, needs_vectors: true };
         let asker = Asker { node: NodeId::default(), call: 0, via: 0 };
         let request = IndexRequest::Read(Box::new(read));
         self.inbox.push(Job::Ask(Ask { asker, deadline: Mono(1), request }));
@@ -236,15 +237,16 @@ impl Rig {
     }
 
     fn answer(&mut self) -> Result<Vec<String>, Refusal> {
-        let Some(Outgoing::Answer(_, IndexAnswer::Read { refused, findings })) = self.step() else {
-            panic!("it answers");
+        let Some(Outgoing::Inquiry(inquiry)) = self.step() else { panic!("it answers") };
+        let (IndexAnswer::Read { refused, findings }, None) = inquiry.run(|find| find()) else {
+            panic!("it reads");
         };
         refused.first().map_or(Ok(findings.statistics.terms.into_keys().collect()), |it| Err(it.1))
     }
 }
 
 fn document(key: &'static str, value: &'static str) -> Document {
-    Document { key: Key::plain(key), values: vec![(value.into(), 0)], has_head: false }
+    Document::new(Key::plain(key), vec![(value.into(), 0)])
 }
 
 fn head() -> Document {
@@ -307,4 +309,42 @@ fn an_overflow_restarts_the_walk_and_its_old_page_is_ignored() {
     assert_eq!(rig.terms(), Err(Refusal::Indexing));
     rig.feed(Feed::Page(new, Some((vec![document("k", "dropped")], None))));
     assert_eq!(rig.terms().unwrap(), ["dropped"]);
+}
+
+#[test]
+fn a_walk_indexes_only_what_differs_and_removes_what_is_gone() {
+    let (mut rig, request) = Rig::walking(1 << 20);
+    let page = || vec![document("k", "kept"), document("l", "old"), document("m", "gone")];
+    rig.feed(Feed::Page(request, Some((page(), None))));
+    assert_eq!(rig.terms().unwrap(), ["gone", "kept", "old"]);
+    rig.feed(Feed::Lost(SLOT));
+    let request = rig.page_request();
+    rig.feed(Feed::Page(request, Some((page(), None))));
+    assert!(rig.step().is_none() && !rig.indexer.has_uncommitted());
+    rig.feed(Feed::Lost(SLOT));
+    let request = rig.page_request();
+    rig.feed(Feed::Page(request, Some((vec![document("k", "kept"), document("l", "new")], None))));
+    assert_eq!(rig.terms().unwrap(), ["kept", "new"]);
+}
+
+#[test]
+fn a_flooded_bucket_neither_delays_nor_invalidates_another() {
+    let (mut rig, request) = Rig::walking(1 << 20);
+    rig.feed(Feed::Page(request, Some((Vec::new(), None))));
+    for _ in 0..40 {
+        let flood =
+            Document::new(Key::new(BucketId(1), "k".into()), vec![(vec![0; 1 << 16].into(), 0)]);
+        rig.inbox.push(Job::Change(SLOT.0, Dots::new(), Some(flood)));
+    }
+    rig.change("k", "new");
+    assert_eq!(rig.terms().unwrap(), ["new"]);
+    assert!(rig.inbox.backlog() > 10);
+}
+
+#[test]
+fn the_snippet_of_a_long_value_shows_a_match_at_its_end() {
+    let (query, _) = parse(&query(Syntax::All, "happiness"), language("english")).unwrap();
+    let text = format!("{}so Happy", "filler ".repeat(200_000));
+    let snippet = snippet(&record(&text), Some(&query), language("english"));
+    assert!(snippet.text.ends_with("so Happy") && snippet.highlights.len() == 1, "{snippet:?}");
 }

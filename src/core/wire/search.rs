@@ -31,13 +31,15 @@ pub struct IndexStatus {
     /// Values of which some fields are not indexed.
     pub beyond_limits: usize,
     pub lacks_space: bool,
+    /// The bytes of the changes that wait.
+    pub queued_bytes: usize,
 }
 
 /// An [`IndexStatus`] that one thread sets and others read. A reading may mix two moments.
 #[derive(Debug, Default)]
 pub struct IndexGauges([AtomicUsize; NAMES.len()]);
 
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 12] = [
     "partitions",
     "partitions_current",
     "values",
@@ -49,6 +51,7 @@ const NAMES: [&str; 11] = [
     "model_missing",
     "beyond_limits",
     "disk_full",
+    "queued_bytes",
 ];
 
 impl IndexGauges {
@@ -65,6 +68,7 @@ impl IndexGauges {
             usize::from(status.lacks_model),
             status.beyond_limits,
             usize::from(status.lacks_space),
+            status.queued_bytes,
         ];
         for (gauge, figure) in self.0.iter().zip(figures) {
             gauge.store(figure, Ordering::Relaxed);
@@ -78,7 +82,7 @@ impl IndexGauges {
 
     /// What an operator should know about the index.
     pub(super) fn notes(&self) -> Vec<String> {
-        let [partitions, current, values, _, unembedded, _, _, failed, model_missing, _, full] =
+        let [partitions, current, values, _, unembedded, _, _, failed, model_missing, _, full, _] =
             self.load();
         let mut notes = Vec::new();
         if full > 0 {
@@ -124,7 +128,7 @@ pub(super) fn search(
         bucket,
         goal,
         limit,
-        fresh: false,
+        fresh: true,
         allow_partial: false,
         seen,
         prefixes: Vec::new(),

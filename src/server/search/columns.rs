@@ -5,9 +5,8 @@
 //! hash. A column numbers its distinct values in ascending order, so a field, and every range of
 //! its values, is a range of such ordinals.
 
-use std::cell::RefCell;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use peerage_core::hash::{BucketId, Fingerprint};
 use peerage_core::search::fields::scalar::{self, Span};
@@ -27,7 +26,7 @@ pub(super) struct FieldId(u64);
 
 /// The columns of a segment that were used last, the most recent first, with their sizes in bytes.
 #[derive(Default)]
-pub(super) struct Columns(RefCell<Vec<(String, Arc<Column>, usize)>>);
+pub(super) struct Columns(Mutex<Vec<(String, Arc<Column>, usize)>>);
 
 /// A column with its ordinals unpacked, because queries scan them and tantivy's encoding is several
 /// times slower to read.
@@ -86,11 +85,11 @@ impl Columns {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.0.borrow().iter().map(|(.., bytes)| bytes).sum()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|(.., bytes)| bytes).sum()
     }
 
     fn load(&self, reader: &SegmentReader, name: String) -> tantivy::Result<Arc<Column>> {
-        let mut loaded = self.0.borrow_mut();
+        let mut loaded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = if let Some(at) = loaded.iter().position(|(known, ..)| *known == name) {
             loaded.remove(at)
         } else {

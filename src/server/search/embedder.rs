@@ -1,9 +1,10 @@
-//! The thread that runs the embedding model: for queries first, then for stored texts.
+//! The thread that runs the embedding model: for queries first, then for the stored texts that a
+//! query waits for, and then for the others.
 //!
 //! The model is loaded when it is first needed, and looked for again while it is missing, so a
 //! running node picks it up after `peerage model fetch`. A node never downloads anything.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, TryRecvError};
 
@@ -28,6 +29,8 @@ pub(super) enum EmbedRequest {
     Load,
     Query(Asker, Embedder, String),
     Texts(Vec<(VectorId, String)>),
+    /// Moves these texts ahead of the others.
+    Hurry(BTreeSet<VectorId>),
 }
 
 /// What the index thread is told.
@@ -41,6 +44,10 @@ pub(super) enum Report {
     Missing(String),
     /// New vectors, and the memory that the model takes now.
     Vectors(Vec<(VectorId, Vector)>, usize),
+    /// From a query: it waits for the vectors of these texts.
+    Awaited(BTreeMap<VectorId, String>),
+    /// From a query: the index could not be read.
+    Failed(String),
 }
 
 struct Worker<'a> {
@@ -73,6 +80,9 @@ pub(super) fn run(shared: &Shared, folder: &Path, requests: &Receiver<EmbedReque
             Err(TryRecvError::Disconnected) => return,
             Ok(EmbedRequest::Load) => drop(worker.model()),
             Ok(EmbedRequest::Texts(more)) => texts.extend(more),
+            Ok(EmbedRequest::Hurry(ids)) => {
+                texts.make_contiguous().sort_by_key(|(id, _)| !ids.contains(id));
+            }
             Ok(EmbedRequest::Query(asker, embedder, text)) => {
                 let answer = IndexAnswer::Embedded(worker.embed(embedder, &text));
                 post(shared, SearchMessage::answer(asker, answer));

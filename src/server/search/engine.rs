@@ -1,35 +1,39 @@
 //! The [`TextIndex`] of a real node: one tantivy index for all buckets, and the vectors.
 //!
-//! There is one document for each value. Text is analysed before tantivy sees it, because buckets
-//! differ in language, and each term begins with its bucket, so that buckets share no postings.
+//! There is one document for each value that GET may show. Text is analysed before tantivy sees it,
+//! because buckets differ in language, and each term begins with its bucket, so that buckets share
+//! no postings.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use peerage_core::api::search::fields::FieldChoice;
 use peerage_core::api::search::{IndexKind, IndexSettings};
 use peerage_core::hash::{BucketId, Fingerprint, Key, PartitionId};
 use peerage_core::limits::{EMBEDDED_BYTES_MAX, INDEX_WRITER_BYTES};
-use peerage_core::search::analyzer::{text_hash, truncated, words};
+use peerage_core::search::analyzer::{Stemmed, stemmed, text_hash, truncated, words};
 use peerage_core::search::fields::Record;
-use peerage_core::search::protocol::{Findings, Scope, Task};
-use peerage_core::search::query::Analyzed;
-use peerage_core::search::{Checkpoint, Document, Slot, TextIndex};
+use peerage_core::search::{
+    Checkpoint, Document, Inventory, KeyId, Slot, Snapshot, TextIndex, key_id,
+};
 use tantivy::indexer::IndexWriterOptions;
 use tantivy::schema::{
     FAST, Field, INDEXED, IndexRecordOption, STORED, Schema, TextFieldIndexing, TextOptions,
 };
-use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, Searcher, TantivyDocument, Term};
+use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, TantivyDocument, Term};
 
 use super::columns::{COLUMNS, FieldId, KEYS, column_name};
 use super::directory::{Folder, Space};
 use super::overflow::Overflow;
-use super::ranking::Reading;
 use super::segment::Segment;
-use super::vectors::Vectors;
+use super::snapshot::{Commit, CommitSnapshot, Hurry, Limit};
+use super::vectors::{SharedVectors, Vectors};
 
-/// Changes whenever the schema or the analysis of text does, so that older indexes are rebuilt.
-const FORMAT: u8 = 3;
+/// The name of the column of digests. It ends in the format of the index, which changes whenever
+/// the schema or the analysis of text does, so that older indexes are rebuilt.
+pub(super) const DIGEST: &str = "digest4";
 
 /// The index of a node. It takes no memory and no files until something is indexed.
 pub(super) struct Engine {
@@ -37,23 +41,19 @@ pub(super) struct Engine {
     open: Option<Open>,
     pub(super) space: Space,
     pub(super) overflow: Overflow,
-    /// The vectors, once the model has been loaded.
-    pub(super) vectors: Option<Vectors>,
+    pub(super) vectors: SharedVectors,
+    pub(super) hurry: Option<Hurry>,
 }
 
 /// An open tantivy index.
-pub(super) struct Open {
-    pub(super) fields: Fields,
+struct Open {
     writer: IndexWriter,
     reader: IndexReader,
-    /// The last commit.
-    pub(super) searcher: Searcher,
-    /// In the order of the searcher's segments.
-    pub(super) segments: Vec<Segment>,
+    last: Arc<Commit>,
 }
 
 /// The schema. [`Segment`] describes the fast fields.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Fields {
     /// The token and mark of the key, to delete its documents.
     id: Field,
@@ -74,6 +74,10 @@ pub(super) struct Fields {
     pub(super) text: Field,
     slot: Field,
     token: Field,
+    mark: Field,
+    digest: Field,
+    cut: Field,
+    start: Field,
     expiry: Field,
     length: Field,
     hash: Field,
@@ -83,24 +87,26 @@ pub(super) struct Fields {
 }
 
 impl Engine {
-    /// Opens the index in `folder`, with what it holds if the node stopped in order and the files
-    /// are intact. Otherwise the index is emptied.
+    /// Opens the index in `folder`, with what it holds if its files are intact. Otherwise the index
+    /// is emptied.
     pub(super) fn start(folder: &Path) -> (Self, Checkpoint) {
         let mut engine = Self {
             folder: folder.to_owned(),
             open: None,
             space: Space::default(),
             overflow: Overflow::default(),
-            vectors: None,
+            vectors: SharedVectors::default(),
+            hurry: None,
         };
-        let saved = fs::read_to_string(folder.join("checkpoint"));
+        let saved = fs::read_to_string(folder.join("checkpoint")).ok();
         // From now on the files change. If it stays, its checksum will not match them.
         let _ = fs::remove_file(folder.join("checkpoint"));
-        match saved.map(|saved| super::guarded(|| engine.resume(&saved))) {
-            Ok(Ok(Some(checkpoint))) => return (engine, checkpoint),
-            Ok(Ok(None)) => tracing::info!("the search index has an older format and is rebuilt"),
-            Ok(Err(error)) => tracing::warn!("the search index is damaged and is rebuilt: {error}"),
-            Err(_not_stopped_in_order) => {}
+        if saved.is_some() || folder.join("text/meta.json").exists() {
+            match super::guarded(|| engine.resume(saved.as_deref())) {
+                Ok(Some(checkpoint)) => return (engine, checkpoint),
+                Ok(None) => tracing::info!("the search index has an older format and is rebuilt"),
+                Err(error) => tracing::warn!("the search index is damaged and is rebuilt: {error}"),
+            }
         }
         engine.reset();
         (engine, Checkpoint::default())
@@ -112,7 +118,7 @@ impl Engine {
         open.writer.wait_merging_threads().map_err(text)?;
         self.overflow.flush().map_err(text)?;
         let body = serde_json::to_string(checkpoint).map_err(text)?;
-        let saved = format!("{}\n{body}", self.checksum(FORMAT, &body)?);
+        let saved = format!("{}\n{body}", self.checksum(&body)?);
         fs::write(self.folder.join("checkpoint"), saved).map_err(text)
     }
 
@@ -120,46 +126,56 @@ impl Engine {
         &self.folder
     }
 
-    /// The committed documents and the vectors, if there are both.
-    pub(super) fn with_vectors(&mut self) -> Option<(&mut Open, &mut Vectors)> {
-        self.open.as_mut().zip(self.vectors.as_mut())
+    pub(super) fn last_commit(&self) -> Option<Arc<Commit>> {
+        self.open.as_ref().map(|open| Arc::clone(&open.last))
     }
 
     pub(super) fn segments(&self) -> &[Segment] {
-        self.open.as_ref().map_or(&[], |open| &open.segments)
+        self.open.as_ref().map_or(&[], |open| &open.last.segments)
     }
 
     /// The approximate memory of the index and its vectors.
     pub(super) fn memory_bytes(&self) -> usize {
         let writer = if self.open.is_some() { INDEX_WRITER_BYTES } else { 0 };
         let segments: usize = self.segments().iter().map(Segment::memory_bytes).sum();
-        let vectors = self.vectors.as_ref().map_or(0, Vectors::memory_bytes);
+        let vectors = self.vectors.read().as_ref().map_or(0, Vectors::memory_bytes);
         writer + segments + vectors + self.overflow.memory_bytes()
     }
 
     /// `None` if the index is intact, but has an older format.
-    fn resume(&mut self, saved: &str) -> Result<Option<Checkpoint>, String> {
-        let (checksum, body) = saved.split_once('\n').unwrap_or_default();
-        if checksum != self.checksum(FORMAT, body)? {
-            if (1..FORMAT).any(|older| self.checksum(older, body).is_ok_and(|it| it == checksum)) {
-                return Ok(None);
-            }
+    fn resume(&mut self, saved: Option<&str>) -> Result<Option<Checkpoint>, String> {
+        let folder = Folder::new(&self.folder.join("text"), &self.space, &self.overflow);
+        let index = Index::open(folder).map_err(text)?;
+        if index.schema() != Fields::new().0 {
+            return Ok(None);
+        }
+        let saved = saved.map(|saved| saved.split_once('\n').unwrap_or_default());
+        if let Some((checksum, body)) = saved
+            && checksum != self.checksum(body)?
+        {
             return Err("its checkpoint does not match its files".to_owned());
         }
-        let index =
-            Index::open(Folder::new(&self.folder.join("text"), &self.space, &self.overflow))
-                .map_err(text)?;
-        if let Some(file) = index.validate_checksum().map_err(text)?.iter().min() {
-            return Err(format!("{} has a wrong checksum", file.display()));
+        // tantivy would check only the files in a list that may be older than the commit.
+        for file in BTreeSet::from_iter(index.load_metas().map_err(text)?.list_segment_files()) {
+            let exists = self.folder.join("text").join(&file).exists();
+            if exists && !index.directory().validate_checksum(&file).map_err(text)? {
+                return Err(format!("{} has a wrong checksum", file.display()));
+            }
         }
-        self.open = Some(Open::new(&index).map_err(text)?);
-        serde_json::from_str(body).map(Some).map_err(text)
+        let open = self.open.insert(Open::new(&index).map_err(text)?);
+        if let Some((_, body)) = saved {
+            return serde_json::from_str(body).map(Some).map_err(text);
+        }
+        // The files of a commit that never ended may have the names of those of the next.
+        open.writer.garbage_collect_files().wait().map_err(text)?;
+        let mut slots = BTreeSet::new();
+        slots.extend(self.segments().iter().flat_map(Segment::slots));
+        Ok(Some(Checkpoint(slots.into_iter().map(|slot| (slot, None)).collect())))
     }
 
     /// Covers the checkpoint, and the two files of tantivy that have no checksum of their own.
-    fn checksum(&self, format: u8, body: &str) -> Result<String, String> {
+    fn checksum(&self, body: &str) -> Result<String, String> {
         let mut sum = Fingerprint::default();
-        sum.add(format.to_string().as_bytes());
         sum.add(body.as_bytes());
         for name in ["text/meta.json", "text/.managed.json"] {
             sum.add(&fs::read(self.folder.join(name)).map_err(|error| format!("{name}: {error}"))?);
@@ -190,21 +206,44 @@ impl TextIndex for Engine {
         (settings, choice): (IndexSettings, &FieldChoice),
         document: &Document,
     ) -> Result<(), String> {
-        let Open { fields, writer, .. } = self.opened()?;
-        let Document { key, values, .. } = document;
-        writer.delete_term(Term::from_field_bytes(fields.id, &id_of(key)));
-        for (value, expiry_ms) in values {
-            let mut document = fields.document(key, settings, Record::new(value, choice).as_ref());
-            document.add_u64(fields.slot, slot_number((partition, key.bucket)));
-            document.add_u64(fields.expiry, *expiry_ms);
-            writer.add_document(document).map_err(text)?;
+        self.remove(document.id());
+        if document.values.is_empty() {
+            return Ok(());
+        }
+        let Open { writer, last, .. } = self.opened()?;
+        let (fields, key) = (&last.fields, &document.key);
+        let digest = document.digest((settings, choice));
+        for (value, start_ms, expiry_ms) in document.spans() {
+            let mut added = fields.document(key, settings, Record::new(value, choice).as_ref());
+            added.add_u64(fields.slot, slot_number((partition, key.bucket)));
+            added.add_u64(fields.digest, digest);
+            added.add_u64(fields.cut, document.is_cut.into());
+            added.add_u64(fields.start, start_ms);
+            added.add_u64(fields.expiry, expiry_ms);
+            writer.add_document(added).map_err(text)?;
         }
         Ok(())
     }
 
+    fn remove(&mut self, key: KeyId) {
+        if let Some(Open { writer, last, .. }) = &self.open {
+            writer.delete_term(Term::from_field_bytes(last.fields.id, &key.to_be_bytes()));
+        }
+    }
+
+    fn inventory(&self, slot: Slot) -> Result<Inventory, String> {
+        let mut keys = Inventory::new();
+        if let Some(Open { last, .. }) = &self.open {
+            let term = Term::from_field_u64(last.fields.slot, slot_number(slot));
+            let add = |segment: &Segment| segment.add_inventory(&term, &mut keys);
+            last.segments.iter().try_for_each(add).map_err(text)?;
+        }
+        Ok(keys)
+    }
+
     fn clear(&mut self, slot: Slot) -> Result<(), String> {
-        if let Some(Open { fields, writer, .. }) = &self.open {
-            writer.delete_term(Term::from_field_u64(fields.slot, slot_number(slot)));
+        if let Some(Open { writer, last, .. }) = &self.open {
+            writer.delete_term(Term::from_field_u64(last.fields.slot, slot_number(slot)));
         }
         Ok(())
     }
@@ -221,16 +260,17 @@ impl TextIndex for Engine {
     }
 
     fn has_model(&self, model: u64) -> bool {
-        self.vectors.as_ref().is_some_and(|vectors| vectors.model() == model)
+        self.vectors.read().as_ref().is_some_and(|vectors| vectors.model() == model)
     }
 
     fn lacks_space(&self) -> bool {
         self.space.is_lacking()
     }
 
-    fn read(&mut self, scope: &Scope, task: &Task) -> Result<Findings, String> {
-        let Some(open) = &mut self.open else { return Ok(Findings::default()) };
-        Reading::new(open, scope).map_err(text)?.run(task, self.vectors.as_ref()).map_err(text)
+    fn snapshot(&self, left_ms: u64) -> Box<dyn Snapshot> {
+        let limit = Limit::after_ms(left_ms);
+        let (vectors, hurry) = (self.vectors.clone(), self.hurry.clone());
+        Box::new(CommitSnapshot { commit: self.last_commit(), vectors, hurry, limit })
     }
 }
 
@@ -244,7 +284,8 @@ impl Open {
         let reader: IndexReader =
             index.reader_builder().reload_policy(ReloadPolicy::Manual).try_into()?;
         let (fields, searcher) = (Fields::new().1, reader.searcher());
-        let mut open = Self { fields, writer, reader, searcher, segments: Vec::new() };
+        let last = Arc::new(Commit { fields, searcher, segments: Vec::new() });
+        let mut open = Self { writer, reader, last };
         open.reload()?;
         Ok(open)
     }
@@ -252,15 +293,15 @@ impl Open {
     /// Makes the last commit visible. Segments that are still there keep what they have loaded.
     fn reload(&mut self) -> tantivy::Result<()> {
         self.reader.reload()?;
-        self.searcher = self.reader.searcher();
-        let mut old = std::mem::take(&mut self.segments);
-        for reader in self.searcher.segment_readers() {
-            let known = old.iter().position(|segment| segment.is(reader));
-            self.segments.push(match known {
-                Some(position) => old.swap_remove(position).with_deletes_of(reader),
-                None => Segment::new(reader, &self.fields)?,
-            });
-        }
+        let (fields, searcher) = (self.last.fields.clone(), self.reader.searcher());
+        let segments = searcher.segment_readers().iter().map(|reader| {
+            match self.last.segments.iter().find(|segment| segment.is(reader)) {
+                Some(known) => Ok(known.clone().with_deletes_of(reader)),
+                None => Segment::new(reader, &fields),
+            }
+        });
+        let segments = segments.collect::<tantivy::Result<_>>()?;
+        self.last = Arc::new(Commit { fields, searcher, segments });
         Ok(())
     }
 }
@@ -285,6 +326,10 @@ impl Fields {
             text: schema.add_text_field("text", STORED),
             slot: schema.add_u64_field("slot", INDEXED | FAST),
             token: schema.add_u64_field("token", FAST),
+            mark: schema.add_u64_field("mark", FAST),
+            digest: schema.add_u64_field(DIGEST, FAST),
+            cut: schema.add_u64_field("cut", FAST),
+            start: schema.add_u64_field("start", FAST),
             expiry: schema.add_u64_field("expiry", FAST),
             length: schema.add_u64_field("length", FAST),
             hash: schema.add_u64_field("hash", FAST),
@@ -295,7 +340,7 @@ impl Fields {
         (schema.build(), fields)
     }
 
-    /// The document of one value, but for its slot and expiry; without a record it is not UTF-8.
+    /// The document of one value, but for its slot and its times; without a record it is not UTF-8.
     fn document(
         &self,
         key: &Key,
@@ -303,16 +348,19 @@ impl Fields {
         record: Option<&Record>,
     ) -> TantivyDocument {
         let mut document = TantivyDocument::new();
-        document.add_bytes(self.id, &id_of(key));
+        document.add_bytes(self.id, &key_id(key.token, key.mark).to_be_bytes());
         document.add_bytes(self.key, &key.bytes);
         document.add_u64(self.token, key.token.0);
+        document.add_u64(self.mark, key.mark);
         let (mut length, mut embedded) = (0, None);
         if let Some(record) = record {
-            let analyzed = Analyzed::words_of(record, settings.language);
             let starts = [word_term(key.bucket, ""), stem_term(key.bucket, "")];
-            add_words(&mut document, [self.words, self.stems], [&starts[0], &starts[1]], &analyzed);
+            length = 1;
+            for piece in record.pieces() {
+                let (to, words) = ([self.words, self.stems], stemmed(piece, settings.language));
+                length += add_words(&mut document, to, [&starts[0], &starts[1]], words);
+            }
             self.add_parts(&mut document, key.bucket, settings, record);
-            length = analyzed.words.len() as u64 + 1;
             let is_embedded = |text: &&str| words(text).next().is_some();
             embedded = Some(record.embedded())
                 .filter(|text| settings.kind == IndexKind::Semantic && is_embedded(text));
@@ -339,22 +387,30 @@ impl Fields {
             let id = FieldId::new(bucket, &part.path);
             document.add_bytes(self.kinds, &id.value(&[part.kind() as u8]));
             document.add_bytes(self.values[id.column()], &id.value(&part.value));
-            let (start, analyzed) = (id.term(""), Analyzed::of_part(part, settings.language));
-            add_words(document, [self.field_words, self.field_stems], [&start; 2], &analyzed);
+            let (start, words) = (id.term(""), part.words(settings.language));
+            add_words(document, [self.field_words, self.field_stems], [&start; 2], words);
         }
     }
 }
 
-/// Adds words and their stems, each after the start of its term. tantivy leaves a gap between the
-/// texts of a field, so no phrase matches across two pieces.
-fn add_words(document: &mut TantivyDocument, to: [Field; 2], starts: [&str; 2], text: &Analyzed) {
-    let mut words = text.words.iter();
-    for piece in text.pieces.chunk_by(|a, b| a == b) {
-        let terms = words.by_ref().take(piece.len()).flat_map(|word| [starts[0], &word.text, " "]);
-        document.add_text(to[0], terms.collect::<String>());
+/// Adds the words of one piece and their stems, each after the start of its term, and returns their
+/// number. tantivy leaves a gap between the texts of a field, so no phrase matches across pieces.
+fn add_words(
+    document: &mut TantivyDocument,
+    to: [Field; 2],
+    starts: [&str; 2],
+    words: impl Iterator<Item = Stemmed>,
+) -> u64 {
+    let (mut terms, mut count) = ([String::new(), String::new()], 0);
+    for (word, stems) in words {
+        terms[0].extend([starts[0], &word.text, " "]);
+        terms[1].extend(stems.iter().flat_map(|stem| [starts[1], stem, " "]));
+        count += 1;
     }
-    let stems = text.stems.iter().flatten().flat_map(|stem| [starts[1], stem, " "]);
-    document.add_text(to[1], stems.collect::<String>());
+    for (field, text) in to.into_iter().zip(terms).filter(|(_, text)| !text.is_empty()) {
+        document.add_text(field, text);
+    }
+    count
 }
 
 /// The term of a folded word in the field `words`.
@@ -372,8 +428,9 @@ pub(super) fn slot_number((partition, bucket): Slot) -> u64 {
     u64::from(bucket.0) << 16 | u64::from(partition.0)
 }
 
-fn id_of(key: &Key) -> [u8; 16] {
-    (u128::from(key.token.0) << 64 | u128::from(key.mark)).to_be_bytes()
+#[expect(clippy::cast_possible_truncation, reason = "it takes a slot's number apart")]
+pub(super) fn slot_of(number: u64) -> Slot {
+    (PartitionId(number as u16), BucketId((number >> 16) as u32))
 }
 
 /// Removes a folder, or a file in its place. A failure shows when the folder is created again.

@@ -7,13 +7,14 @@ use tantivy::query::{EnableScoring, Query as _};
 use tantivy::{DocId, Term};
 
 use super::columns::FieldId;
-use super::engine::Open;
 use super::scoring::{self, LeafQuery};
 use super::segment::Segment;
+use super::snapshot::{Commit, Limit};
 
 /// Matches queries in one bucket of one segment.
 pub(super) struct Matcher<'a> {
-    pub(super) open: &'a Open,
+    pub(super) commit: &'a Commit,
+    pub(super) limit: Limit,
     pub(super) segment: &'a Segment,
     pub(super) bucket: BucketId,
 }
@@ -21,7 +22,8 @@ pub(super) struct Matcher<'a> {
 impl Matcher<'_> {
     /// For each document, whether it matches. Those that are deleted or foreign may match too.
     pub(super) fn matches(&self, query: &Query) -> tantivy::Result<Vec<bool>> {
-        let (reader, fields) = (&self.segment.reader, &self.open.fields);
+        let (reader, fields) = (&self.segment.reader, &self.commit.fields);
+        self.limit.check()?;
         let mut found = vec![matches!(query, Query::All { .. }); reader.max_doc() as usize];
         match query {
             Query::Leaf(leaf) => {
@@ -53,12 +55,15 @@ impl Matcher<'_> {
     }
 
     fn mark(&self, terms: Vec<Term>, found: &mut [bool]) -> tantivy::Result<()> {
-        let scoring = EnableScoring::disabled_from_searcher(&self.open.searcher);
-        LeafQuery(terms).weight(scoring)?.for_each_no_score(&self.segment.reader, &mut |docs| {
-            for &doc in docs {
-                found[doc as usize] = true;
-            }
-        })
+        let scoring = EnableScoring::disabled_from_searcher(&self.commit.searcher);
+        LeafQuery(terms, self.limit).weight(scoring)?.for_each_no_score(
+            &self.segment.reader,
+            &mut |docs| {
+                for &doc in docs {
+                    found[doc as usize] = true;
+                }
+            },
+        )
     }
 }
 

@@ -4,18 +4,19 @@
 //! | entry under `index/` in the data directory | content |
 //! | --- | --- |
 //! | `text/` | tantivy's files |
-//! | `checkpoint` | what `text/` holds; it exists only after an orderly stop |
+//! | `checkpoint` | the clocks of what `text/` holds; it exists only after an orderly stop |
 //! | `vectors` | the embeddings, by the hash of their texts |
 //!
 //! All of it is derived from the store, so none of it is synced, and any of it may be deleted.
 //!
-//! A partition is indexed again from the store after a crash, damage, a ring change or an overflow
-//! of the queue, while other replicas answer for it. An orderly restart keeps the index, unless a
-//! new version has another index format. Vectors survive all of these, and `peerage index rebuild`
-//! too; delete `index/vectors` to embed again. Words of a deleted value stay in the index files
-//! until tantivy merges them, and so does the beginning of its text in a semantic bucket.
+//! After a crash, a ring change or an overflow of the queue, a partition is compared with the store
+//! and only the keys that differ are indexed, while other replicas answer for it. All is indexed
+//! again if a checksum is wrong, as it may be after a power loss, or if a new version has another
+//! index format. Vectors survive all of these, and `peerage index rebuild` too; delete
+//! `index/vectors` to embed again. Words of a deleted value stay in the index files until tantivy
+//! merges them, and so does the beginning of its text in a semantic bucket.
 //!
-//! The index counts towards the memory budget: tantivy's writer, 32 bytes a value, the values of
+//! The index counts towards the memory budget: tantivy's writer, 48 bytes a value, the values of
 //! recently queried fields, the queue, 420 bytes a vector, and the model with its tokenizer, which
 //! is 95 MB for the default one. A range or an exact match scans one column, and search by meaning
 //! scans all vectors of the bucket. The object `search` in STATUS has the current figures.
@@ -32,9 +33,11 @@ mod model;
 #[path = "no_model.rs"]
 mod model;
 mod overflow;
+mod queries;
 mod ranking;
 mod scoring;
 mod segment;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 mod thread;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use peerage_core::api::search::{Score, TextQuery};
-use peerage_core::hash::Key;
+use peerage_core::hash::{Key, PartitionId};
 use peerage_core::search::fields::scalar::Kind;
 use peerage_core::search::protocol::{Candidate, Findings, Ranking, Scope, Statistics, Task};
 use peerage_core::search::query::Query;
@@ -17,31 +17,56 @@ use tantivy::{DocAddress, DocSet, TERMINATED, TantivyDocument, TantivyError, Ter
 
 use super::collector::Collector;
 use super::columns::FieldId;
-use super::engine::{Open, word_term};
+use super::engine::word_term;
 use super::filter::{Matcher, combine, marked};
 use super::scoring::{self, ClusterStatistics};
 use super::segment::{Segment, Visible};
+use super::snapshot::{Commit, Limit};
 use super::to_score;
-use super::vectors::{Vector, Vectors};
+use super::vectors::{SharedVectors, Vector, VectorId, Vectors};
 
 /// The index as one scope sees it.
 pub(super) struct Reading<'a> {
-    open: &'a Open,
+    commit: &'a Commit,
+    limit: Limit,
     scope: &'a Scope,
     /// For each segment.
     visible: Vec<Arc<Visible>>,
 }
 
 impl<'a> Reading<'a> {
-    pub(super) fn new(open: &'a mut Open, scope: &'a Scope) -> tantivy::Result<Self> {
-        let visible = open.segments.iter_mut().map(|segment| segment.visible(scope));
+    pub(super) fn new(commit: &'a Commit, scope: &'a Scope, limit: Limit) -> tantivy::Result<Self> {
+        limit.check()?;
+        let visible = commit.segments.iter().map(|segment| segment.visible(scope, limit));
         let visible = visible.collect::<tantivy::Result<_>>()?;
-        Ok(Self { open, scope, visible })
+        Ok(Self { commit, limit, scope, visible })
     }
 
-    pub(super) fn run(&self, task: &Task, vectors: Option<&Vectors>) -> tantivy::Result<Findings> {
+    /// The documents that lack their vector.
+    pub(super) fn unembedded(
+        &self,
+        vectors: &SharedVectors,
+    ) -> Vec<(VectorId, PartitionId, DocAddress)> {
+        let (vectors, mut lacking) = (vectors.read(), Vec::new());
+        for (number, segment, visible) in self.segments() {
+            for doc in marked(&visible.documents) {
+                let is_lacking =
+                    |&id: &VectorId| vectors.as_ref().is_none_or(|it| !it.contains(id));
+                let id = segment.vector_id(doc).filter(is_lacking);
+                lacking.extend(
+                    id.map(|id| (id, segment.partition(doc), DocAddress::new(number, doc))),
+                );
+            }
+        }
+        lacking
+    }
+
+    pub(super) fn run(&self, task: &Task, vectors: &SharedVectors) -> tantivy::Result<Findings> {
         let skipped = self.visible.iter().map(|visible| visible.skipped).sum();
-        let mut findings = Findings { skipped, ..Findings::default() };
+        let cut =
+            self.segments().find_map(|(number, _, it)| Some(DocAddress::new(number, it.cut?)));
+        let cut = cut.map(|address| self.key_at(address)).transpose()?;
+        let mut findings = Findings { skipped, cut, ..Findings::default() };
         match task {
             Task::Count(query) => findings.statistics = self.count(query)?,
             Task::Terms { prefix, after, limit } => {
@@ -52,16 +77,31 @@ impl<'a> Reading<'a> {
                 let filter = self.scope.selection.filter(self.scope.settings.language);
                 let allowed =
                     self.allowed(filter.map_err(TantivyError::InvalidArgument)?.as_ref())?;
+                let (details, mut matches) = (&mut findings.details, BTreeMap::new());
                 if let Some((query, statistics)) = text {
-                    let mut found = self.collectors(*depth)?;
-                    self.match_text(&self.parse(query)?, statistics, &allowed, &mut found)?;
-                    findings.by_text = self.ranking(&found, *depth, &mut findings.details)?;
+                    let (query, mut found) = (self.parse(query)?, self.collectors(*depth)?);
+                    self.match_text(&query, statistics, &allowed, &mut found)?;
+                    let identify = |segment: &Segment, at: DocAddress| {
+                        (segment.hashes.get_val(at.doc_id), true)
+                    };
+                    findings.by_text = self.ranking(&found, *depth, details, identify)?;
+                    for (number, segment, _) in self.segments().filter(|_| meaning.is_some()) {
+                        matches.insert(number, self.matches(segment, &query)?);
+                    }
                 }
-                if let Some(((embedding, threshold), vectors)) = meaning.as_ref().zip(vectors) {
+                if let Some((embedding, threshold)) = meaning
+                    && let Some(vectors) = &*vectors.read()
+                {
                     let query = (&Vector::quantized(&embedding.vector), *threshold);
                     let mut found = self.collectors(*depth)?;
-                    findings.unembedded = self.scan_vectors(vectors, query, &allowed, &mut found);
-                    findings.by_meaning = self.ranking(&found, *depth, &mut findings.details)?;
+                    findings.unembedded =
+                        self.scan_vectors(vectors, query, &allowed, &mut found)?;
+                    let identify = |segment: &Segment, at: DocAddress| {
+                        let is_match =
+                            matches.get(&at.segment_ord).map(|it| it[at.doc_id as usize]);
+                        (segment.embedded.get_val(at.doc_id), is_match == Some(true))
+                    };
+                    findings.by_meaning = self.ranking(&found, *depth, details, identify)?;
                 }
             }
         }
@@ -74,7 +114,7 @@ impl<'a> Reading<'a> {
         let mut details = Details { beyond_limits, ..Details::default() };
         for (name, kind) in names.iter().flat_map(|name| Kind::ALL.map(|kind| (name, kind))) {
             let term = FieldId::new(self.scope.bucket, name).value(&[kind as u8]);
-            let term = Term::from_field_bytes(self.open.fields.kinds, &term);
+            let term = Term::from_field_bytes(self.commit.fields.kinds, &term);
             for (_, segment, visible) in self.segments() {
                 let index = segment.reader.inverted_index(term.field())?;
                 let postings = index.read_postings(&term, IndexRecordOption::Basic)?;
@@ -98,7 +138,7 @@ impl<'a> Reading<'a> {
             terms: BTreeMap::new(),
         };
         let query = self.parse(query)?;
-        let terms = |leaf| scoring::terms(&self.open.fields, self.scope.bucket, leaf);
+        let terms = |leaf| scoring::terms(&self.commit.fields, self.scope.bucket, leaf);
         for term in query.scored_leaves().into_iter().flat_map(terms) {
             let name = scoring::name(&term);
             if statistics.terms.contains_key(&name) {
@@ -111,7 +151,7 @@ impl<'a> Reading<'a> {
                 {
                     u64::from(segment.reader.inverted_index(term.field())?.doc_freq(&term)?)
                 } else {
-                    let found = scoring::occurrences(&segment.reader, &term)?;
+                    let found = scoring::occurrences(&segment.reader, &term, self.limit)?;
                     found.iter().filter(|&&(doc, _)| visible.contains(doc)).count() as u64
                 };
             }
@@ -134,7 +174,8 @@ impl<'a> Reading<'a> {
     }
 
     fn matches(&self, segment: &Segment, query: &Query) -> tantivy::Result<Vec<bool>> {
-        Matcher { open: self.open, segment, bucket: self.scope.bucket }.matches(query)
+        Matcher { commit: self.commit, limit: self.limit, segment, bucket: self.scope.bucket }
+            .matches(query)
     }
 
     fn collectors(&self, depth: usize) -> tantivy::Result<Vec<Collector<'_>>> {
@@ -150,7 +191,7 @@ impl<'a> Reading<'a> {
     ) -> tantivy::Result<()> {
         let statistics = ClusterStatistics(statistics);
         let scoring =
-            EnableScoring::enabled_from_statistics_provider(&statistics, &self.open.searcher);
+            EnableScoring::enabled_from_statistics_provider(&statistics, &self.commit.searcher);
         for (((_, segment, _), allowed), found) in self.segments().zip(allowed).zip(found) {
             let matching = |query: &Query| {
                 let mut matches = self.matches(segment, query)?;
@@ -161,12 +202,17 @@ impl<'a> Reading<'a> {
                 matching(query)?.into_iter().for_each(|doc| found.offer(doc, 0));
                 continue;
             }
-            let query = scoring::translate(&self.open.fields, self.scope.bucket, query, &matching)?;
-            query.weight(scoring)?.for_each(&segment.reader, &mut |doc, score| {
-                if allowed[doc as usize] {
-                    found.offer(doc, to_score(score));
+            let scope = (self.scope.bucket, self.limit);
+            let query = scoring::translate(&self.commit.fields, scope, query, &matching)?;
+            let (mut scorer, mut step) = (query.weight(scoring)?.scorer(&segment.reader, 1.0)?, 0);
+            while scorer.doc() != TERMINATED {
+                self.limit.check_at(step)?;
+                if allowed[scorer.doc() as usize] {
+                    found.offer(scorer.doc(), to_score(scorer.score()));
                 }
-            })?;
+                scorer.advance();
+                step += 1;
+            }
         }
         Ok(())
     }
@@ -178,10 +224,11 @@ impl<'a> Reading<'a> {
         (query, threshold): (&Vector, Score),
         allowed: &[Cow<'_, [bool]>],
         found: &mut [Collector<'_>],
-    ) -> u64 {
+    ) -> tantivy::Result<u64> {
         let mut unembedded = 0;
         for (((_, segment, _), allowed), found) in self.segments().zip(allowed).zip(found) {
-            for doc in (0..segment.reader.max_doc()).filter(|&doc| allowed[doc as usize]) {
+            for (step, doc) in (0..).zip(marked(allowed)) {
+                self.limit.check_at(step)?;
                 match segment.vector_id(doc).map(|id| vectors.cosine(id, query)) {
                     Some(Some(score)) if score >= threshold => found.offer(doc, score),
                     Some(None) => unembedded += 1,
@@ -189,7 +236,7 @@ impl<'a> Reading<'a> {
                 }
             }
         }
-        unembedded
+        Ok(unembedded)
     }
 
     /// The first `limit` words of the scope, each with its number of documents. A word among them
@@ -204,11 +251,12 @@ impl<'a> Reading<'a> {
         let (bucket_bytes, prefix, after) = (term("").len(), term(prefix), term(after));
         let mut terms: BTreeMap<String, u64> = BTreeMap::new();
         for (_, segment, visible) in self.segments() {
-            let index = segment.reader.inverted_index(self.open.fields.words)?;
+            let index = segment.reader.inverted_index(self.commit.fields.words)?;
             let range = index.terms().range();
             let range = if after < prefix { range.ge(&prefix) } else { range.gt(&after) };
             let (mut stream, mut found) = (range.into_stream()?, 0);
             while found < limit && stream.advance() && stream.key().starts_with(prefix.as_bytes()) {
+                self.limit.check()?;
                 let mut postings =
                     index.read_postings_from_terminfo(stream.value(), IndexRecordOption::Basic)?;
                 let mut documents = 0;
@@ -227,12 +275,14 @@ impl<'a> Reading<'a> {
     }
 
     /// Merges the matches of the segments, and looks up the keys of the first `depth`. The counts,
-    /// and the candidates of a sorted search, replace those in `details`.
+    /// and the candidates of a sorted search, replace those in `details`. `identify` gives the hash
+    /// of a candidate, and whether it matches by words.
     fn ranking(
         &self,
         found: &[Collector<'_>],
         depth: usize,
         details: &mut Details,
+        identify: impl Fn(&Segment, DocAddress) -> (u64, bool),
     ) -> tantivy::Result<Ranking> {
         let selection = &self.scope.selection;
         let (mut first, mut tallies) = (Vec::new(), vec![Tally::new(); selection.counted.len()]);
@@ -247,15 +297,18 @@ impl<'a> Reading<'a> {
         first.sort_unstable();
         let mut candidates = Vec::new();
         for ((place, token), address, score) in first.into_iter().take(depth) {
-            let stored: TantivyDocument = self.open.searcher.doc(address)?;
-            let key = stored.get_first(self.open.fields.key).and_then(|key| key.as_bytes());
-            let key =
-                Key::at(token, self.scope.bucket, Bytes::copy_from_slice(key.unwrap_or_default()));
-            let segment = &self.open.segments[address.segment_ord as usize];
-            let text_hash = segment.hashes.get_val(address.doc_id);
-            candidates.push((place, Candidate { key, score, text_hash }));
+            let key = Key::at(token, self.scope.bucket, self.key_at(address)?);
+            let segment = &self.commit.segments[address.segment_ord as usize];
+            let (text_hash, is_match) = identify(segment, address);
+            candidates.push((place, Candidate { key, score, text_hash, is_match }));
         }
         Ok(selection.ranking(candidates, found.iter().map(|it| it.total).sum(), details))
+    }
+
+    fn key_at(&self, address: DocAddress) -> tantivy::Result<Bytes> {
+        let stored: TantivyDocument = self.commit.searcher.doc(address)?;
+        let key = stored.get_first(self.commit.fields.key).and_then(|key| key.as_bytes());
+        Ok(Bytes::copy_from_slice(key.unwrap_or_default()))
     }
 
     /// The coordinator has parsed the same text, so this fails only if its version differs.
@@ -266,7 +319,7 @@ impl<'a> Reading<'a> {
 
     /// The segments that have visible documents, with their numbers.
     fn segments(&self) -> impl Iterator<Item = (u32, &Segment, &Visible)> {
-        let all = (0..).zip(&self.open.segments).zip(&self.visible);
+        let all = (0..).zip(&self.commit.segments).zip(&self.visible);
         let all = all.map(|((number, segment), visible)| (number, segment, &**visible));
         all.filter(|(.., visible)| visible.count > 0)
     }

@@ -5,7 +5,6 @@
 //! floats depends on its order, which differs between segments, so each addend is rounded to a
 //! multiple of 2^-14: such sums are exact up to 1,024.
 
-use std::io;
 use std::sync::Arc;
 
 use peerage_core::hash::BucketId;
@@ -21,6 +20,7 @@ use tantivy::{DocId, DocSet, Score, SegmentReader, TERMINATED, TantivyError, Ter
 
 use super::columns::FieldId;
 use super::engine::{Fields, stem_term, word_term};
+use super::snapshot::Limit;
 
 /// The reciprocal of the step to which the score of a leaf is rounded.
 const STEPS: Score = 16_384.0;
@@ -53,16 +53,19 @@ pub(super) fn name(term: &Term) -> String {
 /// The query for one segment, in which `matching` finds the documents of the unscored parts.
 pub(super) fn translate(
     fields: &Fields,
-    bucket: BucketId,
+    (bucket, limit): (BucketId, Limit),
     query: &Query,
     matching: &impl Fn(&Query) -> tantivy::Result<Vec<DocId>>,
 ) -> tantivy::Result<Box<dyn TantivyQuery>> {
     let clauses = |occur: Occur, parts: &[Query]| -> tantivy::Result<Vec<_>> {
-        parts.iter().map(|part| Ok((occur, translate(fields, bucket, part, matching)?))).collect()
+        parts
+            .iter()
+            .map(|part| Ok((occur, translate(fields, (bucket, limit), part, matching)?)))
+            .collect()
     };
     let is_scored = !query.scored_leaves().is_empty();
     Ok(match query {
-        Query::Leaf(leaf) => Box::new(LeafQuery(terms(fields, bucket, leaf))),
+        Query::Leaf(leaf) => Box::new(LeafQuery(terms(fields, bucket, leaf), limit)),
         Query::Any(parts) if is_scored => {
             Box::new(BooleanQuery::new(clauses(Occur::Should, parts)?))
         }
@@ -82,10 +85,12 @@ pub(super) fn translate(
 pub(super) fn occurrences(
     reader: &SegmentReader,
     term: &Term,
+    limit: Limit,
 ) -> tantivy::Result<Vec<(DocId, u32)>> {
     let index = reader.inverted_index(term.field())?;
     let mut found = Vec::new();
-    let mut read = |info: &tantivy::postings::TermInfo| -> io::Result<()> {
+    let mut read = |info: &tantivy::postings::TermInfo| -> tantivy::Result<()> {
+        limit.check()?;
         let mut postings = index.read_postings_from_terminfo(info, IndexRecordOption::WithFreqs)?;
         while postings.doc() != TERMINATED {
             found.push((postings.doc(), postings.term_freq()));
@@ -133,7 +138,7 @@ impl Bm25StatisticsProvider for ClusterStatistics<'_> {
 
 /// The [`terms`] of one leaf.
 #[derive(Clone, Debug)]
-pub(super) struct LeafQuery(pub(super) Vec<Term>);
+pub(super) struct LeafQuery(pub(super) Vec<Term>, pub(super) Limit);
 
 /// The documents of one segment that match conditions.
 #[derive(Clone, Debug)]
@@ -141,7 +146,7 @@ struct Unscored(Arc<[(DocId, Score)]>);
 
 enum LeafWeight {
     Words(Box<dyn Weight>),
-    Prefix(Term, Bm25Weight),
+    Prefix(Term, Bm25Weight, Limit),
     Unscored(Unscored),
 }
 
@@ -162,7 +167,7 @@ impl TantivyQuery for LeafQuery {
                     // An excluded prefix is not scored.
                     EnableScoring::Disabled { .. } => Bm25Weight::for_one_term(1, 1, 1.0),
                 };
-                LeafWeight::Prefix(term.clone(), bm25)
+                LeafWeight::Prefix(term.clone(), bm25, self.1)
             }
             [term] => {
                 let query = TermQuery::new(term.clone(), IndexRecordOption::WithFreqs);
@@ -179,10 +184,10 @@ impl Weight for LeafWeight {
         match self {
             Self::Words(weight) => Ok(Box::new(Rounded(weight.scorer(reader, boost)?))),
             Self::Unscored(found) => Ok(Box::new(Listed { scores: Arc::clone(&found.0), at: 0 })),
-            Self::Prefix(term, bm25) => {
+            Self::Prefix(term, bm25, limit) => {
                 let norms = reader.get_fieldnorms_reader(term.field())?;
                 let score = |(doc, count)| (doc, round(bm25.score(norms.fieldnorm_id(doc), count)));
-                let scores = occurrences(reader, term)?.into_iter().map(score).collect();
+                let scores = occurrences(reader, term, *limit)?.into_iter().map(score).collect();
                 Ok(Box::new(Listed { scores, at: 0 }))
             }
         }

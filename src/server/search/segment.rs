@@ -1,18 +1,20 @@
 //! What is kept in memory about one immutable tantivy segment: its columns, and which of its
 //! documents recent searches could see.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use peerage_core::api::search::Embedder;
-use peerage_core::hash::{BucketId, PartitionId};
+use peerage_core::hash::{BucketId, PartitionId, Token};
 use peerage_core::search::protocol::Scope;
+use peerage_core::search::{Inventory, Slot, key_id};
 use tantivy::columnar::ColumnValues;
 use tantivy::schema::{Field, IndexRecordOption};
-use tantivy::{DocId, DocSet, SegmentReader, TERMINATED};
+use tantivy::{DocId, DocSet, SegmentReader, TERMINATED, Term};
 
 use super::columns::Columns;
-use super::engine::{Fields, slot_number};
+use super::engine::{DIGEST, Fields, slot_number, slot_of};
+use super::snapshot::Limit;
 use super::vectors::VectorId;
 
 /// The number of scopes whose visible documents are remembered: coordinators choose different ones.
@@ -21,30 +23,38 @@ const SCOPES_CACHED: usize = 4;
 type Column = Arc<dyn ColumnValues<u64>>;
 
 /// One segment, with the deletes of the last commit.
+#[derive(Clone)]
 pub(super) struct Segment {
     pub(super) reader: SegmentReader,
     key: Field,
     slots: Column,
     pub(super) tokens: Column,
+    marks: Column,
+    /// The digest of each document's key.
+    digests: Column,
+    /// When the siblings before a value have expired, in Unix milliseconds.
+    starts: Column,
     /// Unix milliseconds; 0 = never.
     expiries: Column,
     /// The number of words plus one; 0 = the value is not UTF-8.
     lengths: Column,
     pub(super) hashes: Column,
     /// The hashes of the texts that are embedded.
-    embedded: Column,
+    pub(super) embedded: Column,
+    /// 1 = the text is only the beginning of its collection.
+    cuts: Column,
     /// 1 = some of its fields are not indexed.
     exceeds: Column,
-    pub(super) columns: Columns,
+    pub(super) columns: Arc<Columns>,
     /// 0 = the value gets no vector; else one plus the number of its embedder.
     embedders: Column,
     /// Documents that may still lack their vector.
-    pub(super) unembedded: Vec<DocId>,
+    unembedded: Arc<Mutex<Vec<DocId>>>,
     /// The live documents that are not UTF-8.
     binary: Vec<DocId>,
     /// The live documents with fields beyond the limits.
     pub(super) beyond_limits: Vec<DocId>,
-    cache: Vec<Arc<Visible>>,
+    cache: Arc<Mutex<Vec<Arc<Visible>>>>,
     loaded_bytes: usize,
 }
 
@@ -60,6 +70,8 @@ pub(super) struct Visible {
     pub(super) words: u64,
     pub(super) skipped: u64,
     pub(super) beyond_limits: u64,
+    /// One of them whose text is cut.
+    pub(super) cut: Option<DocId>,
 }
 
 impl Segment {
@@ -70,14 +82,19 @@ impl Segment {
         for field in [fields.words, fields.stems] {
             terms += reader.inverted_index(field)?.terms().num_terms();
         }
+        let unembedded = reader.doc_ids_alive().filter(|&doc| embedders.get_val(doc) != 0);
         Ok(Self {
             reader: reader.clone(),
             key: fields.key,
             slots: column("slot")?,
             tokens: column("token")?,
+            marks: column("mark")?,
+            digests: column(DIGEST)?,
+            cuts: column("cut")?,
+            starts: column("start")?,
             expiries: column("expiry")?,
             hashes: column("hash")?,
-            unembedded: reader.doc_ids_alive().filter(|&doc| embedders.get_val(doc) != 0).collect(),
+            unembedded: Arc::new(Mutex::new(unembedded.collect())),
             binary: reader.doc_ids_alive().filter(|&doc| lengths.get_val(doc) == 0).collect(),
             beyond_limits: reader
                 .doc_ids_alive()
@@ -85,12 +102,12 @@ impl Segment {
                 .collect(),
             embedded: column("embedded")?,
             exceeds,
-            columns: Columns::default(),
+            columns: Arc::default(),
             lengths,
             embedders,
-            cache: Vec::new(),
+            cache: Arc::default(),
             // Columns, field norms and cached scopes by document; the dictionaries by term.
-            loaded_bytes: 32 * reader.max_doc() as usize + 12 * terms,
+            loaded_bytes: 48 * reader.max_doc() as usize + 12 * terms,
         })
     }
 
@@ -104,14 +121,44 @@ impl Segment {
             self.reader = reader.clone();
             self.binary.retain(|&doc| !reader.is_deleted(doc));
             self.beyond_limits.retain(|&doc| !reader.is_deleted(doc));
-            self.cache.clear();
+            self.cache = Arc::default();
         }
         self
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let listed = self.unembedded.capacity() + self.binary.len() + self.beyond_limits.len();
+        let listed = self.unembedded().capacity() + self.binary.len() + self.beyond_limits.len();
         self.loaded_bytes + self.columns.memory_bytes() + size_of::<DocId>() * listed
+    }
+
+    pub(super) fn unembedded(&self) -> MutexGuard<'_, Vec<DocId>> {
+        self.unembedded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn partition(&self, doc: DocId) -> PartitionId {
+        slot_of(self.slots.get_val(doc)).0
+    }
+
+    /// Adds the keys of the slot with this term.
+    pub(super) fn add_inventory(&self, slot: &Term, keys: &mut Inventory) -> tantivy::Result<()> {
+        let index = self.reader.inverted_index(slot.field())?;
+        let Some(mut postings) = index.read_postings(slot, IndexRecordOption::Basic)? else {
+            return Ok(());
+        };
+        while postings.doc() != TERMINATED {
+            let doc = postings.doc();
+            if !self.reader.is_deleted(doc) {
+                let [token, mark] = [&self.tokens, &self.marks].map(|it| it.get_val(doc));
+                keys.insert(key_id(Token(token), mark), self.digests.get_val(doc));
+            }
+            postings.advance();
+        }
+        Ok(())
+    }
+
+    /// The slot of each document.
+    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.reader.doc_ids_alive().map(|doc| slot_of(self.slots.get_val(doc)))
     }
 
     /// The number of live values that are not UTF-8.
@@ -126,19 +173,22 @@ impl Segment {
     }
 
     /// O(documents), unless the scope was seen recently and no document has expired since.
-    pub(super) fn visible(&mut self, scope: &Scope) -> tantivy::Result<Arc<Visible>> {
+    pub(super) fn visible(&self, scope: &Scope, limit: Limit) -> tantivy::Result<Arc<Visible>> {
         let fits = |visible: &&Arc<Visible>| {
             visible.bucket == scope.bucket
                 && visible.valid.contains(&scope.unix_ms)
                 && visible.partitions == scope.partitions
                 && visible.prefixes == scope.prefixes
         };
-        if let Some(visible) = self.cache.iter().find(fits) {
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(visible) = cache().iter().find(fits) {
             return Ok(Arc::clone(visible));
         }
+        limit.check()?;
         let visible = Arc::new(self.scan(scope, self.with_prefixes(&scope.prefixes)?.as_deref()));
-        self.cache.truncate(SCOPES_CACHED - 1);
-        self.cache.insert(0, Arc::clone(&visible));
+        let mut cache = cache();
+        cache.truncate(SCOPES_CACHED - 1);
+        cache.insert(0, Arc::clone(&visible));
         Ok(visible)
     }
 
@@ -180,8 +230,10 @@ impl Segment {
             words: 0,
             skipped: 0,
             beyond_limits: 0,
+            cut: None,
         };
         let may_expire = self.expiries.max_value() != 0;
+        let [may_be_later, may_be_cut] = [&self.starts, &self.cuts].map(|it| it.max_value() != 0);
         for doc in 0..self.reader.max_doc() {
             let partition = usize::try_from(self.slots.get_val(doc).wrapping_sub(first_slot));
             let is_wanted = partition.is_ok_and(|partition| wanted.get(partition) == Some(&true));
@@ -189,6 +241,12 @@ impl Segment {
             if !is_wanted || is_foreign || self.reader.is_deleted(doc) {
                 continue;
             }
+            let start_ms = if may_be_later { self.starts.get_val(doc) } else { 0 };
+            if start_ms > scope.unix_ms {
+                visible.valid.end = visible.valid.end.min(start_ms);
+                continue;
+            }
+            visible.valid.start = visible.valid.start.max(start_ms);
             match if may_expire { self.expiries.get_val(doc) } else { 0 } {
                 0 => {}
                 at if at > scope.unix_ms => visible.valid.end = visible.valid.end.min(at),
@@ -201,6 +259,8 @@ impl Segment {
                 Some(words) => {
                     visible.documents[doc as usize] = true;
                     visible.count += 1;
+                    visible.cut =
+                        visible.cut.or((may_be_cut && self.cuts.get_val(doc) != 0).then_some(doc));
                     visible.words += words;
                     visible.beyond_limits += self.exceeds.get_val(doc);
                 }

@@ -17,6 +17,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::engine::Engine;
 use super::vectors::{Vector, VectorId, Vectors};
 
+const LEFT_MS: u64 = 600_000;
 const WORDS: [&str; 8] = ["run", "runs", "Running", "rung", "cat", "cats", "\u{6771}", "\u{4eac}"];
 
 fn settings() -> IndexSettings {
@@ -31,11 +32,11 @@ fn scope(partitions: impl IntoIterator<Item = u16>, unix_ms: u64) -> Scope {
 }
 
 /// Counts and then ranks over these scopes, as a coordinator would.
-fn search(index: &mut impl TextIndex, scopes: &[Scope], query: &TextQuery) -> Ranking {
-    let mut gather = |task: &Task| {
+fn search(index: &impl TextIndex, scopes: &[Scope], query: &TextQuery) -> Ranking {
+    let gather = |task: &Task| {
         let mut sum = Findings::default();
         for scope in scopes {
-            sum.add(index.read(scope, task).unwrap());
+            sum.add(index.snapshot(LEFT_MS).read(scope, task).unwrap());
         }
         sum
     };
@@ -55,7 +56,7 @@ fn random_document(random: &mut Xoshiro256PlusPlus) -> (PartitionId, Document) {
         text.extend(random.random_bool(0.05).then_some(0xff));
         (text.into(), [0, 0, 10, 20][random.random_range(0..4)])
     });
-    (PartitionId(number % 4), Document { key, values: values.collect(), has_head: false })
+    (PartitionId(number % 4), Document::new(key, values.collect()))
 }
 
 fn random_query(random: &mut Xoshiro256PlusPlus) -> TextQuery {
@@ -83,13 +84,16 @@ fn tantivy_finds_what_a_scan_finds_and_scores_do_not_depend_on_the_cover() {
         let slot = (PartitionId(round % 8), BucketId(0));
         engine.clear(slot).and_then(|()| engine.commit()).unwrap();
         naive.clear(slot).and_then(|()| naive.commit()).unwrap();
+        for slot in (0..4).map(|number| (PartitionId(number), BucketId(0))) {
+            assert_eq!(engine.inventory(slot), naive.inventory(slot));
+        }
         for _ in 0..30 {
             let (query, now) = (random_query(&mut random), [9, 10, 25][random.random_range(0..3)]);
             if parse_with(&query, settings().language, &BTreeMap::new()).is_err() {
                 continue;
             }
-            let found = search(&mut engine, &[scope(0..4, now)], &query);
-            let scanned = search(&mut naive, &[scope(0..4, now)], &query);
+            let found = search(&engine, &[scope(0..4, now)], &query);
+            let scanned = search(&naive, &[scope(0..4, now)], &query);
             let documents = |ranking: &Ranking| -> BTreeSet<(Key, u64)> {
                 ranking.best.iter().map(|it| (it.key.clone(), it.text_hash)).collect()
             };
@@ -99,17 +103,20 @@ fn tantivy_finds_what_a_scan_finds_and_scores_do_not_depend_on_the_cover() {
                 "{query:?}"
             );
             let cover = [scope([0, 2], now), scope([1], now), scope([3], now)];
-            assert_eq!(search(&mut engine, &cover, &query), found, "{query:?}");
+            assert_eq!(search(&engine, &cover, &query), found, "{query:?}");
             hits += found.total;
             let limited = [Scope { prefixes: vec!["1".into(), "42".into()], ..scope(0..4, now) }];
             let mut own = documents(&found);
             own.retain(|(key, _)| key.bytes.starts_with(b"1") || key.bytes == "42");
-            assert_eq!(documents(&search(&mut engine, &limited, &query)), own, "{query:?}");
-            assert_eq!(documents(&search(&mut naive, &limited, &query)), own, "{query:?}");
+            assert_eq!(documents(&search(&engine, &limited, &query)), own, "{query:?}");
+            assert_eq!(documents(&search(&naive, &limited, &query)), own, "{query:?}");
         }
         for (prefix, after, limit) in [("", "", 99), ("ru", "run", 2), ("", "cats", 3)] {
             let task = Task::Terms { prefix: prefix.into(), after: after.into(), limit };
-            assert_eq!(engine.read(&scope(1..3, 10), &task), naive.read(&scope(1..3, 10), &task));
+            assert_eq!(
+                engine.snapshot(LEFT_MS).read(&scope(1..3, 10), &task),
+                naive.snapshot(LEFT_MS).read(&scope(1..3, 10), &task)
+            );
         }
     }
     assert!(hits > 1_000, "{hits}");
@@ -146,8 +153,12 @@ fn tantivy_filters_sorts_pages_and_counts_as_a_scan_does() {
             naive.replace(partition, (settings(), &choice), &document).unwrap();
         }
         engine.commit().and_then(|()| naive.commit()).unwrap();
-        let mut both = |scope: &Scope, task: &Task| {
-            let [found, scanned] = [engine.read(scope, task), naive.read(scope, task)].map(|it| {
+        let both = |scope: &Scope, task: &Task| {
+            let [found, scanned] = [
+                engine.snapshot(LEFT_MS).read(scope, task),
+                naive.snapshot(LEFT_MS).read(scope, task),
+            ]
+            .map(|it| {
                 let mut findings = it.unwrap();
                 findings.details.sorted.iter_mut().for_each(|(_, it)| it.score = 0);
                 findings
@@ -188,8 +199,7 @@ fn a_score_is_bm25_over_the_live_documents() {
     for (key, text) in
         [("a", "cat cat cat"), ("a", "cats cat dog"), ("b", "dog"), ("c", "bird dog")]
     {
-        let document =
-            Document { key: Key::plain(key), values: vec![(text.into(), 0)], has_head: false };
+        let document = Document::new(Key::plain(key), vec![(text.into(), 0)]);
         engine.replace(PartitionId(0), (settings(), &FieldChoice::default()), &document).unwrap();
     }
     engine.commit().unwrap();
@@ -198,9 +208,26 @@ fn a_score_is_bm25_over_the_live_documents() {
     let expected = super::to_score(idf * 2.0 * 2.2 / (2.0 + 1.2 * (0.25 + 0.75 * 1.5)));
     for text in ["cat", "ca*"] {
         let query = TextQuery { syntax: Syntax::All, text: text.into() };
-        let score = search(&mut engine, &[scope([0], 0)], &query).best[0].score;
+        let score = search(&engine, &[scope([0], 0)], &query).best[0].score;
         assert!((score - expected).abs() < 100, "{text}: {score} is not {expected}");
     }
+}
+
+#[test]
+fn a_crash_keeps_the_last_commit_and_a_query_stops_at_its_deadline() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut engine, _) = Engine::start(folder.path());
+    for key in ["committed", "lost"] {
+        engine.commit().unwrap();
+        let document = Document::new(Key::plain(key), vec![("cat".into(), 0)]);
+        engine.replace(PartitionId(3), (settings(), &FieldChoice::default()), &document).unwrap();
+    }
+    drop(engine);
+    let (engine, checkpoint) = Engine::start(folder.path());
+    assert_eq!(checkpoint.0, [((PartitionId(3), BucketId(0)), None)]);
+    let query = TextQuery { syntax: Syntax::All, text: "ca*".into() };
+    assert_eq!(search(&engine, &[scope([3], 0)], &query).total, 1);
+    assert!(engine.snapshot(0).read(&scope([3], 0), &Task::Count(query)).is_err());
 }
 
 #[test]

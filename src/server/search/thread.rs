@@ -17,12 +17,12 @@ use peerage_core::search::{Inbox, Indexer, Job, Outgoing, Work};
 use peerage_core::shard::{Input, Message, SearchMessage};
 use peerage_core::time::Mono;
 use peerage_core::wire::IndexStatus;
-use tantivy::schema::Value;
-use tantivy::{DocAddress, TantivyDocument};
+use tantivy::DocAddress;
 
 use super::embedder::{self, EmbedRequest, Report};
 use super::engine::{Engine, text};
 use super::guarded;
+use super::queries::Queries;
 use super::segment::Segment;
 use super::vectors::{VectorId, Vectors};
 use crate::memory::Budget;
@@ -52,6 +52,7 @@ pub(crate) struct IndexQueue {
 struct IndexThread<'a> {
     shared: &'a Arc<Shared>,
     indexer: Indexer<Engine>,
+    queries: Queries,
     model_dir: PathBuf,
     /// The embedder's thread, once something had to be embedded.
     embedder: Option<(Sender<EmbedRequest>, JoinHandle<()>)>,
@@ -83,11 +84,12 @@ impl IndexQueue {
             return;
         }
         let (inbox, _) = &mut *self.lock();
-        if inbox.is_empty() {
-            self.wakeup.notify_one();
-        }
+        let was_empty = inbox.is_empty();
         for job in jobs {
             inbox.push(job);
+        }
+        if was_empty && !inbox.is_empty() {
+            self.wakeup.notify_one();
         }
     }
 
@@ -136,11 +138,13 @@ impl IndexQueue {
 
 /// Runs the index in `folder` until the node ends. Blocks.
 pub(crate) fn run(shared: &Arc<Shared>, folder: &Path, model_dir: PathBuf) {
-    let (engine, checkpoint) = Engine::start(folder);
+    let ((mut engine, checkpoint), reporter) = (Engine::start(folder), Arc::clone(shared));
+    engine.hurry = Some(Arc::new(move |texts| reporter.index.report(Report::Awaited(texts))));
     let now = shared.clock.mono();
     let mut thread = IndexThread {
         shared,
         indexer: Indexer::new(engine, checkpoint),
+        queries: Queries::default(),
         model_dir,
         embedder: None,
         embedding: BTreeSet::new(),
@@ -179,7 +183,7 @@ pub(super) fn post(shared: &Shared, message: Message) {
 impl IndexThread<'_> {
     fn deadline(&mut self) -> Mono {
         let may_need_model =
-            self.indexer.index().vectors.is_none() && self.indexer.progress().1 > 0;
+            self.indexer.index().vectors.read().is_none() && self.indexer.progress().1 > 0;
         let others =
             self.indexer.deadline().into_iter().chain(may_need_model.then_some(self.load_at));
         let flush_at = self.indexer.index().overflow.is_waiting().then_some(self.flush_at);
@@ -188,13 +192,17 @@ impl IndexThread<'_> {
 
     fn step(&mut self, now: Mono, work: Work, reports: Vec<Report>) -> Result<(), String> {
         for report in reports {
-            self.on_report(report);
+            self.on_report(now, report)?;
         }
         let mut outgoing = Vec::new();
         self.indexer.step(now, work, &mut outgoing);
         for next in outgoing {
             let message = match next {
                 Outgoing::Answer(asker, answer) => SearchMessage::answer(asker, answer),
+                Outgoing::Inquiry(inquiry) => {
+                    self.queries.submit(self.shared, inquiry)?;
+                    continue;
+                }
                 Outgoing::Page(request) => SearchMessage::page(request),
                 Outgoing::Text(partition, key) => SearchMessage::text(partition, key),
                 Outgoing::Embed(asker, embedder, text) => {
@@ -207,7 +215,7 @@ impl IndexThread<'_> {
             };
             post(self.shared, message);
         }
-        if self.indexer.index().vectors.is_none() && self.load_at <= now {
+        if self.indexer.index().vectors.read().is_none() && self.load_at <= now {
             self.load_at = now.plus_ms(MODEL_RETRY_MS);
             if !self.indexer.is_semantic() {
                 self.model_error = None;
@@ -224,11 +232,11 @@ impl IndexThread<'_> {
         self.request_embeddings()
     }
 
-    fn on_report(&mut self, report: Report) {
+    fn on_report(&mut self, now: Mono, report: Report) -> Result<(), String> {
         let engine = self.indexer.index();
         match report {
             Report::Loaded { model, dimensions } => {
-                engine.vectors = Some(Vectors::open(engine.folder(), model, dimensions));
+                *engine.vectors.write() = Some(Vectors::open(engine.folder(), model, dimensions));
                 self.model_error = None;
             }
             Report::Missing(error) => self.model_error = Some(error),
@@ -237,35 +245,44 @@ impl IndexThread<'_> {
                 for (id, _) in &new {
                     self.embedding.remove(id);
                 }
-                engine.vectors.as_mut().expect("vectors follow their model").extend(new);
+                engine.vectors.write().as_mut().expect("vectors follow their model").extend(new);
             }
+            Report::Awaited(mut texts) => {
+                let ids = texts.keys().copied().collect();
+                let has = |id| engine.vectors.read().as_ref().is_none_or(|it| it.contains(id));
+                texts.retain(|&id, _| !has(id) && self.embedding.insert(id));
+                self.request(EmbedRequest::Texts(texts.into_iter().collect()))?;
+                self.request(EmbedRequest::Hurry(ids))?;
+            }
+            Report::Failed(error) => self.indexer.fail(now, error),
         }
+        Ok(())
     }
 
     /// Gives the embedder more texts that lack a vector, once it has done half of what it had.
     fn request_embeddings(&mut self) -> Result<(), String> {
-        let Some((open, vectors)) = self.indexer.index().with_vectors() else { return Ok(()) };
+        let engine = self.indexer.index();
+        let (vectors, commit) = (engine.vectors.read(), engine.last_commit());
+        let Some((known, commit)) = vectors.as_ref().zip(commit) else { return Ok(()) };
         if self.embedding.len() > EMBEDDING_MAX / 2 {
             return Ok(());
         }
         let mut texts = BTreeMap::new();
-        for (number, segment) in (0..).zip(&mut open.segments) {
+        for (number, segment) in (0..).zip(&commit.segments) {
+            let mut unembedded = segment.unembedded();
             while self.embedding.len() + texts.len() < EMBEDDING_MAX
-                && let Some(doc) = segment.unembedded.pop()
+                && let Some(doc) = unembedded.pop()
             {
                 let id = segment.vector_id(doc).filter(|_| !segment.reader.is_deleted(doc));
-                let Some(id) =
-                    id.filter(|&id| !vectors.contains(id) && !self.embedding.contains(&id))
-                else {
-                    continue;
-                };
-                let stored: Result<TantivyDocument, _> =
-                    open.searcher.doc(DocAddress::new(number, doc));
-                let stored = stored.map_err(text)?;
-                let stored = stored.get_first(open.fields.text).and_then(|text| text.as_str());
-                texts.insert(id, stored.unwrap_or_default().to_owned());
+                if let Some(id) =
+                    id.filter(|&id| !known.contains(id) && !self.embedding.contains(&id))
+                {
+                    let stored = commit.embedded_text(DocAddress::new(number, doc));
+                    texts.insert(id, stored.map_err(text)?);
+                }
             }
         }
+        drop(vectors);
         self.embedding.extend(texts.keys());
         if texts.is_empty() {
             Ok(())
@@ -294,12 +311,11 @@ impl IndexThread<'_> {
             self.sweep_at = now.plus_ms(SWEEP_MS);
         }
         let engine = self.indexer.index();
-        if is_due && let Some(mut vectors) = engine.vectors.take() {
+        if is_due && let Some(vectors) = &mut *engine.vectors.write() {
             let segments = engine.segments().iter();
             vectors.sweep(segments.flat_map(|segment| {
                 segment.reader.doc_ids_alive().filter_map(|doc| segment.vector_id(doc))
             }));
-            engine.vectors = Some(vectors);
         }
     }
 
@@ -324,7 +340,7 @@ impl IndexThread<'_> {
         let segments = || engine.segments().iter();
         let skipped: usize = segments().map(Segment::skipped).sum();
         let documents: usize = segments().map(|segment| segment.reader.num_docs() as usize).sum();
-        let waiting: usize = segments().map(|segment| segment.unembedded.len()).sum();
+        let waiting: usize = segments().map(|segment| segment.unembedded().len()).sum();
         self.shared.stats.gauges.search_index().set(IndexStatus {
             partitions,
             current,
@@ -337,12 +353,13 @@ impl IndexThread<'_> {
             lacks_model,
             beyond_limits: segments().map(|segment| segment.beyond_limits.len()).sum(),
             lacks_space: engine.space.is_lacking() || engine.overflow.is_waiting(),
+            queued_bytes,
         });
     }
 
     /// Indexes what is still queued, and keeps the index for the next start.
     fn save(&mut self) -> Result<(), String> {
-        if let Some(vectors) = &mut self.indexer.index().vectors {
+        if let Some(vectors) = &mut *self.indexer.index().vectors.write() {
             vectors.save();
         }
         let until = self.shared.clock.mono().plus_ms(DRAIN_MS);
@@ -353,7 +370,7 @@ impl IndexThread<'_> {
             }
             self.indexer.step(now, work, &mut Vec::new());
         }
-        let Some(checkpoint) = self.indexer.checkpoint() else { return Ok(()) };
+        let checkpoint = self.indexer.checkpoint(&self.shared.index.lock().0)?;
         self.indexer.index().stop(&checkpoint)
     }
 }

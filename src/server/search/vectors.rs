@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use peerage_core::api::search::{Embedder, Score};
 use peerage_core::hash::Fingerprint;
@@ -35,6 +36,20 @@ pub(super) struct Vectors {
     by_id: HashMap<VectorId, Vector>,
     /// `None` after a write has failed: the vectors are then kept in memory only.
     file: Option<File>,
+}
+
+/// The vectors once the model has been loaded, for the index thread and the queries.
+#[derive(Clone, Default)]
+pub(super) struct SharedVectors(Arc<RwLock<Option<Vectors>>>);
+
+impl SharedVectors {
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, Option<Vectors>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn write(&self) -> RwLockWriteGuard<'_, Option<Vectors>> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl VectorId {

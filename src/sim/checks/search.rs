@@ -2,7 +2,7 @@
 //! the data would.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use peerage_core::api::Consistency;
@@ -26,7 +26,7 @@ const F2: &str = "F2 a search matches a scan when idle";
 const REST_US: u64 = 40_000_000;
 const POLL_US: u64 = 50_000;
 
-/// The siblings of each key.
+/// The siblings of each key, the one that GET shows first.
 type Values = BTreeMap<Key, Vec<Bytes>>;
 
 /// Compares the searches of every node with one index over the final values.
@@ -42,9 +42,7 @@ pub(crate) fn search_at_rest(world: &mut World) {
     let statistics = scan(&values, &Task::Count(query.clone())).statistics;
     let text = Some((query.clone(), statistics));
     let ranked = scan(&values, &Task::Rank { text, meaning: None, depth: usize::MAX }).by_text.best;
-    let mut keys = BTreeSet::new();
-    let ranked = ranked.iter().filter(|candidate| keys.insert(candidate.key.clone()));
-    let ranked = ranked.map(|it| format!("{} {}", it.key.bytes.escape_ascii(), it.score));
+    let ranked = ranked.iter().map(|it| format!("{} {}", it.key.bytes.escape_ascii(), it.score));
     let ranked: Vec<String> = ranked.collect();
     let all = Task::Terms { prefix: String::new(), after: String::new(), limit: SEARCH_HITS_MAX };
     let terms = scan(&values, &all).statistics.terms;
@@ -80,8 +78,7 @@ pub(crate) fn search_at_rest(world: &mut World) {
 fn page_at_rest(world: &mut World, (client, place): (usize, Place), values: &Values) {
     let mut expected = Vec::new();
     for (key, siblings) in values {
-        let distinct: BTreeSet<&Bytes> = siblings.iter().collect();
-        let odd = distinct.into_iter().filter_map(|it| number_in(it)).filter(|it| it % 2 == 1);
+        let odd = siblings.first().and_then(|it| number_in(it)).filter(|it| it % 2 == 1);
         expected.extend(odd.map(|number| (Reverse(number), key)));
     }
     if expected.is_empty() {
@@ -105,14 +102,8 @@ fn page_at_rest(world: &mut World, (client, place): (usize, Place), values: &Val
         let Some(next) = found.cursor else { break };
         cursor = next;
     }
-    // The siblings of a key may lie on different pages.
-    let distinct = |mut keys: Vec<String>| {
-        let mut seen = BTreeSet::new();
-        keys.retain(|key| seen.insert(key.clone()));
-        keys
-    };
     let expected = expected.iter().map(|(_, key)| key.bytes.escape_ascii().to_string());
-    let (listed, expected) = (distinct(listed), distinct(expected.collect()));
+    let expected: Vec<String> = expected.collect();
     if listed != expected {
         world
             .truth
@@ -155,15 +146,11 @@ fn scan(values: &Values, task: &Task) -> Findings {
     };
     let mut run = || {
         for (key, values) in values {
-            let values: BTreeSet<_> = values.iter().map(|value| (value.clone(), 0)).collect();
-            let document = Document {
-                key: key.clone(),
-                values: values.into_iter().collect(),
-                has_head: false,
-            };
+            let document =
+                Document::new(key.clone(), values.iter().map(|it| (it.clone(), 0)).collect());
             index.replace(PartitionId(0), (settings, &scope.selection.choice), &document)?;
         }
-        index.commit().and_then(|()| index.read(&scope, task))
+        index.commit().and_then(|()| index.snapshot(0).read(&scope, task))
     };
     run().expect("this index never fails")
 }

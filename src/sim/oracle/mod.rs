@@ -64,6 +64,8 @@
 //! * Z2: a conversion ends by itself, and leaves no key under its other token.
 //! * CF1, CF2: a consumer that applies the change feed ends equal to a scan of all replicas; the
 //!   feed accepts its own cursors and keeps its limit.
+//! * FR1: at the default level, a search and a feed that has caught up reflect every write that was
+//!   acknowledged before they began, without any excuse.
 //! * K1: plain and log writes of a key have one order.
 //! * SP1, SP2: transactions across partitions are strictly serializable, together with plain reads
 //!   and writes at `quorum`; a healthy and fast cluster fails none of them.

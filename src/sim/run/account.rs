@@ -69,6 +69,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("Y1", options.cachers > 0),
         ("D6", options.chain_writers > 0 && is_causal),
         ("Z1 Z2", options.converters > 0),
+        ("FR1", books.checked.contains("FR1")),
         ("CF1 CF2", options.consumers > 0),
         ("U1 U2 U3 U5", options.subscribers > 0),
         ("U4", options.trackers > 0),

@@ -34,8 +34,8 @@ use crate::trace::account::Account;
 use crate::trace::tally::Tally;
 use crate::workloads::buckets::create_buckets;
 use crate::workloads::{
-    self, cache, chains, commands, consumers, convergent, conversions, disaster, races, spanning,
-    strict, transactions,
+    self, cache, chains, commands, consumers, convergent, conversions, disaster, freshness, races,
+    spanning, strict, transactions,
 };
 use crate::world::faults::Planner;
 use crate::world::{POLL_US, SETTLING_US, World};
@@ -138,6 +138,7 @@ pub(crate) fn run_phases(world: &mut World) {
         spanning::create_bucket(world);
         commands::create_buckets(world);
         strict::create_buckets(world);
+        freshness::create_bucket(world);
         conversions::open(world);
         work(world);
         world.clients.stop();

@@ -172,6 +172,8 @@ pub struct Options {
     pub converters: u8,
     /// Clients that keep a copy of a bucket by following the change feed.
     pub consumers: u8,
+    /// Clients that expect a search and that feed to reflect every acknowledged write.
+    pub followers: u8,
     /// The size of each shard's journal for that feed; 0 means the usual one.
     pub journal_bytes: usize,
     /// Redis clients that check that a healthy majority serves writes through the log.
@@ -323,6 +325,7 @@ impl Options {
             chain_writers: 0,
             converters: 0,
             consumers: 0,
+            followers: 0,
             journal_bytes: 0,
             probers: 0,
             ring_probers: 0,
@@ -385,6 +388,7 @@ impl Options {
             self.cachers,
             self.chain_writers,
             self.consumers,
+            self.followers,
             self.probers,
             self.ring_probers,
             self.subscribers,

@@ -2,7 +2,8 @@
 //! server. They are separate from the other random seeds.
 //!
 //! A seed has three or five nodes, wrong clocks, and a random part of the faults that stay within
-//! the assumptions of docs/consistency.md. Its only clients are those of `workloads/strict/`.
+//! the assumptions of docs/consistency.md. Its clients are those of `workloads/strict/`, and in
+//! every other seed those of `workloads/freshness.rs`.
 
 use std::fmt;
 
@@ -164,6 +165,7 @@ impl Scenario {
             options.newcomers =
                 usize::from(nodes > usize::from(replicas) && rng.random_ratio(1, 4));
         }
+        options.followers = if rng.random() { 2 } else { 0 };
         Self::of(format!("strict seed {seed}"), options)
     }
 }
@@ -195,7 +197,7 @@ impl Options {
 
     /// Whether random faults must stay within the assumptions of the default level.
     pub(crate) fn keeps_assumptions(&self) -> bool {
-        self.strict.clients > 0
+        self.strict.clients > 0 || self.followers > 0
     }
 }
 

@@ -330,6 +330,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::Confirm(_)
         | Message::Content(_)
         | Message::Survey(_)
+        | Message::Freshness(_)
         | Message::Tracking(_)
         | Message::Broadcast { .. }
         | Message::Chunks(_)
@@ -393,6 +394,7 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Confirm(_) => ("shared read", None, false),
         Message::Listing(_) => ("listing", None, false),
         Message::Survey(_) => ("survey", None, false),
+        Message::Freshness(_) => ("freshness", None, false),
         Message::Tracking(_) => ("tracking", None, false),
         Message::CompareKeys { .. } => ("compare keys", None, false),
         Message::ClockSummary { wants_answer, .. } => ("clock", None, !wants_answer),

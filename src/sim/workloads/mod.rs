@@ -14,6 +14,7 @@ pub(crate) mod conversions;
 pub(crate) mod data_loss;
 pub(crate) mod disaster;
 mod final_reads;
+pub(crate) mod freshness;
 mod health_checks;
 mod model;
 mod overload;
@@ -40,6 +41,7 @@ use commands::CommandClients;
 use consumers::Consumers;
 use convergent::Mergers;
 use conversions::Converters;
+use freshness::Followers;
 use health_checks::HealthChecks;
 use overload::Flooders;
 use pipelines::PipelineClient;
@@ -86,7 +88,8 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
     let listings = after(&commands, usize::from(options.spanning > 0));
     let health_checks = after(&listings, options.health_checks.into());
     let strict = after(&health_checks, options.strict.clients.into());
-    let consumers = after(&strict, options.consumers.into());
+    let followers = after(&strict, options.followers.into());
+    let consumers = after(&followers, options.consumers.into());
     let transactions = after(&consumers, options.transactions.into());
     let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
     let timed = racers.start..consumers.end;
@@ -112,6 +115,7 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
         Box::new(Listings::new(listings)),
         Box::new(HealthChecks::new(health_checks)),
         Box::new(StrictClients::new(strict, env)),
+        Box::new(Followers::new(followers, env)),
         Box::new(Consumers::new(consumers, &env.rng)),
     ];
     for (index, first) in piped.step_by(pipelines::CONNECTIONS).enumerate() {

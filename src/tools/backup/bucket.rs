@@ -44,6 +44,8 @@ pub(crate) struct Settings {
     pub(crate) search_fields: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) embed_fields: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) search_prefixes: Vec<String>,
 }
 
 /// A merge rule.
@@ -108,7 +110,7 @@ impl Settings {
     }
 
     /// Every setting but the rules, with its name. The pattern makes a new one fail to compile.
-    fn named(&self) -> [(&'static str, String); 15] {
+    fn named(&self) -> [(&'static str, String); 16] {
         let Self {
             level,
             r,
@@ -126,6 +128,7 @@ impl Settings {
             allow_mult,
             search_fields,
             embed_fields,
+            search_prefixes,
         } = self;
         let number = |it: &Option<u64>| it.map_or(String::from("unset"), |it| it.to_string());
         [
@@ -144,6 +147,7 @@ impl Settings {
             ("allow_mult", allow_mult.to_string()),
             ("search_fields", format!("{search_fields:?}")),
             ("embed_fields", format!("{embed_fields:?}")),
+            ("search_prefixes", format!("{search_prefixes:?}")),
         ]
     }
 
@@ -169,6 +173,7 @@ impl Settings {
         for (name, new, old) in [
             ("search_fields", &self.search_fields, now.map(|now| &now.search_fields)),
             ("embed_fields", &self.embed_fields, now.map(|now| &now.embed_fields)),
+            ("search_prefixes", &self.search_prefixes, now.map(|now| &now.search_prefixes)),
         ] {
             if old.map_or(!new.is_empty(), |old| old != new) {
                 policy = policy.json(name, &json!(new).to_string());

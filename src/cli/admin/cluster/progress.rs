@@ -46,7 +46,7 @@ pub(crate) struct Member {
     pub(crate) name: String,
     pub(crate) client_addr: String,
     pub(super) reachable: bool,
-    partitions: u64,
+    pub(super) partitions: u64,
     site: String,
     ring: String,
     rebuilding: u64,

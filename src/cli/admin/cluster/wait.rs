@@ -11,7 +11,7 @@ use peerage_client::{Answer, Call};
 use peerage_core::wire::ProtocolMismatch;
 use tokio::time::Instant;
 
-use super::progress::RingState;
+use super::progress::{Member, RingState};
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 use crate::cli::output::Format;
@@ -28,8 +28,12 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How long a protocol mismatch must last before the command gives up. Nodes go on reporting one
 /// for a moment after the last restart.
 const MISMATCH_MAX: Duration = Duration::from_millis(ProtocolMismatch::SHOWN_MS + 1_000);
-/// The timeout for a member that the queried node cannot reach, in milliseconds.
-const ABSENT_TIMEOUT_MS: u32 = 500;
+/// The timeout for another member than the queried node, in milliseconds.
+const MEMBER_TIMEOUT_MS: u32 = 500;
+
+/// The backlog of an index that counts as current, because one that is written always has some.
+const QUEUED_BYTES_MAX: u64 = 512 * 1024;
+const UNEMBEDDED_MAX: u64 = 64;
 
 /// Arguments of `cluster wait`.
 #[derive(Args, Debug)]
@@ -57,7 +61,10 @@ impl Wait {
                 Ok(answer) => {
                     heard = Instant::now();
                     let ring = RingState::of(&answer)?;
-                    let pending = ring.pending_before_a_stop(self.nodes.unwrap_or(0));
+                    let mut pending = ring.pending_before_a_stop(self.nodes.unwrap_or(0));
+                    if pending.is_empty() {
+                        pending = self.indexing(&answer, &ring);
+                    }
                     if pending.is_empty() {
                         return self.finish(&answer, &ring);
                     }
@@ -103,12 +110,33 @@ impl Wait {
     fn mismatch(&self, ring: &RingState) -> Option<String> {
         ring.protocol_mismatch.clone().or_else(|| {
             let absent = ring.members.iter().find(|member| !member.reachable)?;
-            let mut flags = self.client.outside_buckets();
-            flags.addr = vec![absent.client_addr.clone()];
-            flags.timeout_ms = Some(ABSENT_TIMEOUT_MS);
-            let status = flags.client().ok()?.try_read(&Call::read("STATUS")).ok()?.ok()?;
+            let status = self.status_of(absent)?;
             Some(format!("{} says that {}", absent.name, status.text("protocol_mismatch")?))
         })
+    }
+
+    /// The members that cannot search yet. One that this command cannot reach itself is left out.
+    fn indexing(&self, status: &Answer, ring: &RingState) -> Vec<String> {
+        let figures = |status: &Answer| -> Option<Answer> {
+            serde_json::from_str(status.raw("search")?.get()).ok()
+        };
+        let is_asked = |member: &Member| status.text("node").is_some_and(|it| it == member.name);
+        let waiting = |member: &Member| {
+            let index =
+                if is_asked(member) { figures(status) } else { figures(&self.status_of(member)?) };
+            Some(format!("waiting: {} {}", member.name, backlog(&index?)?))
+        };
+        // A node that owns data and has no index knows that no other node has one.
+        let has_none = figures(status).is_some_and(|own| own.number("partitions") == Some(0))
+            && ring.members.iter().any(|member| is_asked(member) && member.partitions > 0);
+        ring.members.iter().filter(|_| !has_none).filter_map(waiting).collect()
+    }
+
+    fn status_of(&self, member: &Member) -> Option<Answer> {
+        let mut flags = self.client.outside_buckets();
+        flags.addr = vec![member.client_addr.clone()];
+        flags.timeout_ms = Some(MEMBER_TIMEOUT_MS);
+        flags.client().ok()?.try_read(&Call::read("STATUS")).ok()?.ok()
     }
 
     fn finish(&self, status: &Answer, ring: &RingState) -> Result<(), Failure> {
@@ -122,5 +150,19 @@ impl Wait {
             format!("settled: data on {owners}, {}", ring.copies())
         };
         writeln!(io::stdout().lock(), "{line}").map_err(Failure::output)
+    }
+}
+
+/// What the index with these figures has yet to do.
+fn backlog(index: &Answer) -> Option<String> {
+    let figure = |name| index.number(name).unwrap_or(0);
+    let (current, all) = (figure("partitions_current"), figure("partitions"));
+    if current < all {
+        Some(format!("has indexed {current} of {all} partitions for search"))
+    } else if figure("queued_bytes") > QUEUED_BYTES_MAX {
+        Some(String::from("is indexing recent writes for search"))
+    } else {
+        let is_embedding = figure("unembedded") > UNEMBEDDED_MAX && figure("model_missing") == 0;
+        is_embedding.then(|| format!("has {} values to embed", figure("unembedded")))
     }
 }

@@ -173,6 +173,15 @@ impl Buckets {
         fitting.map(|(_, merge)| *merge)
     }
 
+    /// Identifies the merge rules of a bucket.
+    pub(crate) fn digest_of_rules(&self, bucket: BucketId) -> u64 {
+        let mut digest = crate::hash::Fingerprint::default();
+        for (prefix, merge) in self.entries.get(&bucket).into_iter().flat_map(|it| &it.rules) {
+            digest.add(format!("{prefix:?} {}", merge.name()).as_bytes());
+        }
+        digest.finish()
+    }
+
     /// Applies a change, given the cluster's replication factor, and returns whether anything
     /// changed. Idempotent. On error, nothing is modified.
     pub fn change(&mut self, change: &BucketChange, replicas: u8) -> Result<bool, Fault> {

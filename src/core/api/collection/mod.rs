@@ -26,7 +26,6 @@ pub(crate) use trees::{Pair, Tree, Trees};
 
 use crate::causality::Entry;
 use crate::encoding::{put_varint, varint};
-use crate::limits::INDEXED_BYTES_MAX;
 
 /// The type of a value. A stored type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,7 +174,7 @@ fn searchable_of(kind: Kind, payload: &Bytes) -> Bytes {
     match kind {
         _ if let Some(head) = Head::decode(kind, payload) => head.text_in(payload),
         Kind::String => payload.clone(),
-        Kind::Hash => searchable_hash(payload).0,
+        Kind::Hash => searchable_hash(payload, usize::MAX).0,
         Kind::List => lines(list::elements(&Trees::decode(payload))),
         Kind::SortedSet => lines(sorted_set::names(&Trees::decode(payload))),
         Kind::Stream => lines(stream::values(&Trees::decode(payload))),
@@ -183,10 +182,10 @@ fn searchable_of(kind: Kind, payload: &Bytes) -> Bytes {
     }
 }
 
-/// The JSON object with the first `INDEXED_BYTES_MAX` bytes of the values of an inline hash, and
-/// whether it has that many.
-fn searchable_hash(payload: &[u8]) -> (Bytes, bool) {
-    let (mut text, mut room) = (vec![b'{'], INDEXED_BYTES_MAX);
+/// The JSON object with the first `room` bytes of the values of an inline hash, and whether it has
+/// that many.
+fn searchable_hash(payload: &[u8], mut room: usize) -> (Bytes, bool) {
+    let mut text = vec![b'{'];
     for (name, value) in members(Kind::Hash, payload) {
         let Ok(value) = str::from_utf8(value) else { continue };
         if room == 0 {

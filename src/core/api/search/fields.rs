@@ -37,13 +37,16 @@ pub(crate) struct Counts {
     pub(crate) values: Vec<(String, u64)>,
 }
 
-/// The fields of a bucket's values whose words are searched, and those that are embedded.
+/// What is indexed of a bucket: the fields whose words are searched, those that are embedded, and
+/// the keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldChoice {
     /// Empty = all.
     pub(crate) searched: Vec<String>,
     /// Empty = those that are searched.
     pub(crate) embedded: Vec<String>,
+    /// The keys begin with one of these; empty = all keys.
+    pub(crate) prefixes: Vec<String>,
 }
 
 /// A change of a [`FieldChoice`]. What is `None` stays as it is.
@@ -51,6 +54,7 @@ pub struct FieldChoice {
 pub(crate) struct FieldChange {
     pub(crate) searched: Option<Vec<String>>,
     pub(crate) embedded: Option<Vec<String>>,
+    pub(crate) prefixes: Option<Vec<String>>,
 }
 
 impl Sort {
@@ -69,16 +73,22 @@ impl FieldChoice {
         if self.embedded.is_empty() { &self.searched } else { &self.embedded }
     }
 
+    /// Whether a key is indexed.
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        self.prefixes.is_empty() || self.prefixes.iter().any(|it| key.starts_with(it.as_bytes()))
+    }
+
     pub(crate) fn after(&self, change: &FieldChange) -> Self {
         Self {
             searched: change.searched.as_ref().unwrap_or(&self.searched).clone(),
             embedded: change.embedded.as_ref().unwrap_or(&self.embedded).clone(),
+            prefixes: change.prefixes.as_ref().unwrap_or(&self.prefixes).clone(),
         }
     }
 
     pub(crate) fn digest(&self) -> u64 {
         let mut digest = Fingerprint::default();
-        for names in [&self.searched, &self.embedded] {
+        for names in [&self.searched, &self.embedded, &self.prefixes] {
             digest.add(&(names.len() as u64).to_le_bytes());
             for name in names {
                 digest.add(&(name.len() as u64).to_le_bytes());
@@ -89,10 +99,10 @@ impl FieldChoice {
     }
 }
 
-/// Checks the field names that a client gave as the option `what`, and drops repeated ones.
+/// Checks the names that a client gave as the option `what`, and drops repeated ones.
 pub(crate) fn field_list(what: &str, names: Vec<String>) -> Result<Vec<String>, Fault> {
     if names.len() > FIELD_LIST_MAX {
-        let text = format!("{what} can name at most {FIELD_LIST_MAX} fields");
+        let text = format!("{what} can have at most {FIELD_LIST_MAX} names");
         return Err(Fault::BadRequest { text });
     }
     let mut distinct = Vec::new();
@@ -109,6 +119,6 @@ fn check_name(what: &str, name: &str) -> Result<(), Fault> {
     if (1..=FIELD_PATH_BYTES_MAX).contains(&name.len()) {
         return Ok(());
     }
-    let text = format!("a field name in {what} must have 1 to {FIELD_PATH_BYTES_MAX} bytes");
+    let text = format!("a name in {what} must have 1 to {FIELD_PATH_BYTES_MAX} bytes");
     Err(Fault::BadRequest { text })
 }

@@ -1,19 +1,19 @@
 //! Search requests, their results, and the search settings of a bucket (docs/search.md).
 //!
 //! The mode `hybrid` scales the best 100 scores by text (mode `any`) and by meaning to the range 0
-//! to 1 and adds them. Meaning has a weight of 50 % with `sentence` and 15 % with `word`. Operators
-//! affect only the text score. A hybrid search has no `sort` and only one page.
+//! to 1 and adds them. Meaning has a weight of 50 % with `sentence` and 15 % with `word`. A value
+//! that matches the text gets 1 more, and the sum is halved. Operators affect only the text score.
+//! A hybrid search has no `sort` and only one page.
 //!
 //! In both modes, conditions in the query filter the hits, and the other words are embedded:
 //! `section:games a board game for two`. So OR and brackets cannot join a condition with words, and
 //! such a query is a `bad_request`.
 //!
-//! In a sorted search, each key that does not change is listed once; a key with siblings may be
-//! listed for each of them. Scores change with every write to the bucket, so sort by `_key` to page
-//! through one that is being written.
+//! In a sorted search, each key that does not change is listed once. Scores change with every write
+//! to the bucket, so sort by `_key` to page through one that is being written.
 //!
-//! The order and the counts come from the index. A value that has just changed, and still matches,
-//! is shown at its old position.
+//! The order and the counts come from the index. A value that changes during the search, and still
+//! matches, is shown at its old position.
 
 pub mod fields;
 
@@ -26,7 +26,7 @@ use super::conversion::ConversionStep;
 use super::redis_settings::RedisSettings;
 use super::{BucketChange, Fault};
 use crate::causality::{PartitionClock, has_expired};
-use crate::hash::{BucketId, Key, PartitionId};
+use crate::hash::{BucketId, Fingerprint, Key, PartitionId};
 use crate::limits::SEARCH_BUCKETS_MAX;
 use fields::{Counts, FieldChange, Refinement};
 
@@ -78,7 +78,7 @@ pub struct Search {
     pub(crate) limit: usize,
     /// Whether every write that a GET at the same level would see must be searched.
     pub(crate) fresh: bool,
-    /// Whether partitions that cannot be searched are left out instead of failing the request.
+    /// Whether what cannot be searched is left out instead of failing the request.
     pub(crate) allow_partial: bool,
     /// The events that the client's session has seen and some replica may lack.
     pub(crate) seen: BTreeMap<PartitionId, PartitionClock>,
@@ -145,6 +145,8 @@ pub struct Searched {
     pub(crate) results: Results,
     /// Partitions that were left out, in order; empty unless the client allowed that.
     pub(crate) missing: Vec<PartitionId>,
+    /// Whether some values were left out too. The warnings say why.
+    pub(crate) has_gaps: bool,
     /// Mistakes in the query that were tolerated.
     pub(crate) warnings: Vec<String>,
 }
@@ -193,7 +195,7 @@ pub(crate) struct Hit {
     /// The number of concurrent values of the key, this one included.
     pub(crate) siblings: usize,
     pub(crate) snippet: Snippet,
-    /// Another sibling that matches, in case this one expires before the reply is written. Only
+    /// The next sibling if it matches, in case this one expires before the reply is written. Only
     /// the coordinator's own node sees a hit, so it is never encoded.
     #[serde(skip)]
     pub(crate) fallback: Option<Box<Self>>,
@@ -201,7 +203,7 @@ pub(crate) struct Hit {
 
 /// A short part of a value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Snippet {
+pub struct Snippet {
     pub(crate) text: String,
     /// The start and end of each match in `text`, counted in characters.
     pub(crate) highlights: Vec<(usize, usize)>,
@@ -337,6 +339,14 @@ impl Language {
     }
 }
 
+impl IndexSettings {
+    pub(crate) fn digest(self) -> u64 {
+        let mut digest = Fingerprint::default();
+        digest.add(&[self.kind as u8, self.language.0, self.embedder as u8]);
+        digest.finish()
+    }
+}
+
 impl Indexes {
     pub fn of(&self, bucket: BucketId) -> IndexSettings {
         self.0.get(&bucket).copied().unwrap_or_default()
@@ -352,12 +362,16 @@ impl Indexes {
         self.0.remove(&bucket);
     }
 
-    /// Applies a change and returns whether it changed anything. A refused one changes nothing.
+    /// Applies a change and returns whether it changed anything. A refused one changes nothing. A
+    /// bucket's first index stems English words, unless the change names a language.
     pub(crate) fn change(&mut self, bucket: BucketId, change: IndexChange) -> Result<bool, Fault> {
         let old = self.of(bucket);
+        let is_first =
+            change.kind.is_some_and(|kind| kind != IndexKind::Off) && !self.0.contains_key(&bucket);
+        let english = Language::all().find(|it| is_first && it.name() == "english");
         let new = IndexSettings {
             kind: change.kind.unwrap_or(old.kind),
-            language: change.language.unwrap_or(old.language),
+            language: change.language.or(english).unwrap_or(old.language),
             embedder: change.embedder.unwrap_or(old.embedder),
         };
         let is_added = old.kind == IndexKind::Off && new.kind != IndexKind::Off;
@@ -492,7 +506,8 @@ mod tests {
         };
         let hits = vec![hit("brief", 10, Some(hit("long", 20, None)))];
         let results = Results::Hits(Hits { hits, total: 1, ..Hits::default() });
-        let mut searched = Searched { results, missing: Vec::new(), warnings: Vec::new() };
+        let mut searched =
+            Searched { results, missing: Vec::new(), has_gaps: false, warnings: Vec::new() };
         let shown = [9, 10, 20].map(|unix_ms| {
             searched.hide_expired(unix_ms);
             searched.hits().first().map(|hit| (hit.value.clone(), hit.siblings))

@@ -79,9 +79,11 @@ impl Layout {
             && !self.keeps_losers(key)
     }
 
-    /// The fields of a bucket that are searched and embedded.
+    /// The keys and fields of a bucket that are searched and embedded.
     pub(crate) fn field_choice(&self, bucket: BucketId) -> FieldChoice {
-        self.extension.fields.get(&bucket).cloned().unwrap_or_default()
+        let (searched, embedded) = self.extension.fields.get(&bucket).cloned().unwrap_or_default();
+        let prefixes = self.extension.search_prefixes.get(&bucket).cloned().unwrap_or_default();
+        FieldChoice { searched, embedded, prefixes }
     }
 
     /// Applies a bucket change, and returns whether anything changed. After an error nothing has.
@@ -126,8 +128,10 @@ impl Layout {
         }
         let has_new_policy = self.change_bucket(bucket)?;
         self.extension.indexes = indexes;
-        self.extension.fields.insert(id, choice);
-        self.extension.fields.retain(|_, choice| *choice != FieldChoice::default());
+        self.extension.fields.insert(id, (choice.searched, choice.embedded));
+        self.extension.fields.retain(|_, lists| !lists.0.is_empty() || !lists.1.is_empty());
+        self.extension.search_prefixes.insert(id, choice.prefixes);
+        self.extension.search_prefixes.retain(|_, prefixes| !prefixes.is_empty());
         Ok(has_new_index || has_new_policy)
     }
 }

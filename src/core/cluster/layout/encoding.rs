@@ -12,6 +12,7 @@
 //! | 4 | `redis` and `conversions` |
 //! | 5 | `allow_mult` |
 //! | 6 | nothing |
+//! | 7 | `search_prefixes` |
 //!
 //! What a level lacks has its default. Every part is encoded by position, and never changes.
 //!
@@ -34,10 +35,10 @@ use crate::cluster::membership::identity::node_id;
 use crate::limits;
 
 /// The feature level of every layout that this version creates, and the newest that it reads.
-pub const LEVEL_MAX: u32 = 6;
+pub const LEVEL_MAX: u32 = 7;
 
 /// The number of parts at the newest level. Postcard does not encode it.
-const PARTS_MAX: usize = 5;
+const PARTS_MAX: usize = 6;
 
 /// The first fields of an encoded layout, which say its level even if that is unknown.
 #[derive(Deserialize)]
@@ -65,6 +66,9 @@ impl Serialize for Layout {
         }
         if level >= 5 {
             parts.serialize_element(&extension.allow_mult)?;
+        }
+        if level >= 7 {
+            parts.serialize_element(&extension.search_prefixes)?;
         }
         parts.end()
     }
@@ -109,6 +113,9 @@ impl<'de> Visitor<'de> for LayoutVisitor {
         }
         if level >= 5 {
             layout.extension.allow_mult = parts.next_element()?.ok_or_else(truncated)?;
+        }
+        if level >= 7 {
+            layout.extension.search_prefixes = parts.next_element()?.ok_or_else(truncated)?;
         }
         layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         Ok(layout)

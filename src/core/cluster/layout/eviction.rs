@@ -74,6 +74,7 @@ impl Layout {
         self.extension.allow_mult.remove(&id);
         self.extension.indexes.remove(id);
         self.extension.fields.remove(&id);
+        self.extension.search_prefixes.remove(&id);
         self.extension.conversions.remove(&id);
         self.buckets.remove(id);
         Ok(true)

@@ -10,7 +10,6 @@ use crate::api::Mode;
 use crate::api::conversion::Conversion;
 use crate::api::redis_settings::RedisSettings;
 use crate::api::search::Indexes;
-use crate::api::search::fields::FieldChoice;
 use crate::causality::NodeId;
 use crate::cluster::ring::RingState;
 use crate::hash::BucketId;
@@ -35,9 +34,9 @@ pub struct Extension {
     /// Empty if every member is in the site `default`.
     #[serde(skip)]
     pub(crate) sites: Vec<Site>,
-    /// The buckets that name the fields to search or embed.
+    /// The buckets that name the fields to search, or those to embed.
     #[serde(skip)]
-    pub(crate) fields: BTreeMap<BucketId, FieldChoice>,
+    pub(crate) fields: BTreeMap<BucketId, (Vec<String>, Vec<String>)>,
     #[serde(skip)]
     pub(crate) redis: RedisSettings,
     /// The last conversion of each bucket that has had one.
@@ -46,6 +45,9 @@ pub struct Extension {
     /// The buckets in which a write without a context becomes a sibling.
     #[serde(skip)]
     pub(crate) allow_mult: BTreeSet<BucketId>,
+    /// The buckets whose index has only the keys with certain prefixes.
+    #[serde(skip)]
+    pub(crate) search_prefixes: BTreeMap<BucketId, Vec<String>>,
 }
 
 impl Extension {

@@ -123,7 +123,7 @@ fn records_with(layout: &Layout) -> [(u8, Vec<u8>); 2] {
 
 #[test]
 fn layouts_are_written_in_the_newest_record_format_and_read_in_that_of_their_level() {
-    for (feature_level, format) in [(1, 2), (2, 2), (3, 2), (4, 2), (5, 3), (6, 4)] {
+    for (feature_level, format) in [(1, 2), (2, 2), (3, 2), (4, 2), (5, 3), (6, 4), (7, 5)] {
         let layout = Layout { feature_level, ..layout(3, 16) };
         let mut slots = BTreeMap::from([11, 12, 13, 15].map(|slot| (slot, Bytes::from(vec![2]))));
         for (slot, mut body) in records_with(&layout) {

@@ -181,7 +181,7 @@ pub(super) const KEYSPACE: &[Command] = &[
         "writes a key, replacing the versions that the context covers; others become siblings",
     ),
     control("kv.search", -2, Group::Read, Control::KvSearch).says(
-        "query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH] [PARTIAL] \
+        "query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH|STALE] [PARTIAL] \
          [FILTER query] [SORTBY field [ASC|DESC]] [CURSOR cursor] [COUNTBY field]",
         "finds values by their words, their fields or their meaning",
     ),

@@ -79,6 +79,17 @@ pub fn words(text: &str) -> impl Iterator<Item = Word> + '_ {
     words.filter(|word| !word.text.is_empty())
 }
 
+/// A word with its stems.
+pub type Stemmed = (Word, Vec<String>);
+
+/// The words of a text with their stems, in order.
+pub fn stemmed(text: &str, language: Language) -> impl Iterator<Item = Stemmed> + '_ {
+    words(text).map(move |word| {
+        let stems = stems(language, text, &word);
+        (word, stems)
+    })
+}
+
 /// The folded stems of a word of `text`: none without a language, and at most two.
 ///
 /// Stemmers need the accents of an ending, so the first is that of the word as it is written. The

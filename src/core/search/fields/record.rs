@@ -9,12 +9,12 @@ use std::ops::Range;
 
 use super::json::{Event, events};
 use super::scalar::{self, Kind};
+use crate::api::search::Language;
 use crate::api::search::fields::{FieldChoice, Sort};
 use crate::limits::{
     EMBEDDED_BYTES_MAX, FIELD_DEPTH_MAX, FIELD_NAMES_MAX, FIELD_PATH_BYTES_MAX, FIELD_VALUES_MAX,
-    INDEXED_BYTES_MAX,
 };
-use crate::search::analyzer::{text_hash, truncated};
+use crate::search::analyzer::{Stemmed, Word, stemmed, text_hash, truncated};
 
 /// A value, ready to be indexed.
 #[derive(Debug, Default)]
@@ -51,7 +51,6 @@ struct Builder<'a> {
     /// The open objects and arrays beyond that limit.
     too_deep: usize,
     names: BTreeSet<String>,
-    field_bytes: usize,
     /// The strings to embed, for each field that is named for it.
     embedded: Vec<String>,
 }
@@ -61,7 +60,7 @@ impl Record {
     pub fn new(value: &[u8], choice: &FieldChoice) -> Option<Self> {
         let text = str::from_utf8(value).ok()?;
         let Some(events) = events(text) else {
-            let text = truncated(text, INDEXED_BYTES_MAX).to_owned();
+            let text = text.to_owned();
             let pieces = std::iter::once(0..text.len()).collect();
             return Some(Self { hash: text_hash(&text), text, pieces, ..Self::default() });
         };
@@ -72,7 +71,6 @@ impl Record {
             open: Vec::new(),
             too_deep: 0,
             names: BTreeSet::new(),
-            field_bytes: 0,
             embedded: vec![String::new(); choice.embedded().len().max(1)],
         };
         events.for_each(|event| builder.on_event(event));
@@ -83,6 +81,11 @@ impl Record {
     /// The text whose beginning is embedded. Its hash names the vector.
     pub fn embedded(&self) -> &str {
         self.embedded.as_deref().unwrap_or(&self.text)
+    }
+
+    /// The strings and numbers whose words are searched. A phrase lies within one.
+    pub fn pieces(&self) -> impl Iterator<Item = &str> {
+        self.pieces.iter().map(|piece| &self.text[piece.clone()])
     }
 
     /// The encoded numbers, dates and texts of a field.
@@ -100,6 +103,14 @@ impl Record {
 impl Part {
     pub fn kind(&self) -> Kind {
         Kind::of(&self.value)
+    }
+
+    /// Its words with their stems.
+    pub fn words(&self, language: Language) -> impl Iterator<Item = Stemmed> {
+        let spelling = self.spelling();
+        let whole =
+            spelling.map(|it| (Word { range: 0..it.len(), text: it.to_owned() }, Vec::new()));
+        whole.into_iter().chain(stemmed(spelling.map_or(&self.text, |_| ""), language))
     }
 
     /// The one word of a number or date, by which a prefix finds it; `None` for other kinds.
@@ -152,7 +163,6 @@ impl Builder<'_> {
 
     fn add_words(&mut self, text: &str) {
         let all = &mut self.record.text;
-        let text = truncated(text, INDEXED_BYTES_MAX.saturating_sub(all.len()));
         if !text.is_empty() && chosen(&self.choice.searched, &self.path).is_some() {
             all.extend((!all.is_empty()).then_some('\n'));
             self.record.pieces.push(all.len()..all.len() + text.len());
@@ -174,10 +184,7 @@ impl Builder<'_> {
         }
         self.names.extend(is_new.then(|| self.path.clone()));
         let (path, value) = (self.path.clone(), encode(text));
-        let kept = truncated(text, INDEXED_BYTES_MAX - self.field_bytes);
-        self.field_bytes += kept.len();
-        self.record.exceeds_limits |= kept.len() < text.len();
-        self.record.parts.push(Part { path, value, text: kept.to_owned() });
+        self.record.parts.push(Part { path, value, text: text.to_owned() });
     }
 }
 

@@ -93,7 +93,11 @@ fn the_conditions_of_a_question_become_its_filter() {
 #[test]
 fn a_bucket_chooses_the_fields_to_search_and_to_embed() {
     let names = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
-    let choice = FieldChoice { searched: names(&["a", "c"]), embedded: names(&["c", "ab"]) };
+    let choice = FieldChoice {
+        searched: names(&["a", "c"]),
+        embedded: names(&["c", "ab"]),
+        prefixes: Vec::new(),
+    };
     let record = Record::new(br#"{"a":{"x":"one"},"ab":"two","c":["three",4]}"#, &choice).unwrap();
     assert_eq!((record.text.as_str(), record.embedded()), ("one\nthree\n4", "three\ntwo"));
     assert_eq!(record.scalars("ab").count(), 1);

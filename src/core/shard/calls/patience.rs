@@ -24,8 +24,6 @@ const LOG_LEADER_WITHOUT_ID_MS: u64 = 500;
 /// is slow. This wait outlasts any script, so a script that is still running is never started on a
 /// second node.
 const LOG_LEADER_OF_SCRIPT_MS: u64 = 1_500;
-/// The longest pause before a search asks for clocks again, in milliseconds.
-const SEARCH_RESEND_MS_MAX: u64 = 500;
 
 /// What a request waits for. The first four adapt to the node's latency.
 #[derive(Clone, Copy, Debug)]
@@ -58,11 +56,8 @@ pub(crate) enum Patience<'a> {
         keys: usize,
     },
     Broadcast(&'a [NodeId]),
-    /// One step of a search, or the clocks that a fresh search begins with.
+    /// One step of a search.
     Search {
-        timeout_ms: u64,
-    },
-    SearchClocks {
         timeout_ms: u64,
     },
     /// This many milliseconds, such as a pause before replicas that were not ready are asked again.
@@ -109,9 +104,6 @@ impl Patience<'_> {
             }
             Self::Broadcast(nodes) => u64::from(BROADCAST_TIMEOUT_MS) + farthest_ms(nodes),
             Self::Search { timeout_ms } => (timeout_ms / 4).max(REPLICA_TIMEOUT_MS),
-            Self::SearchClocks { timeout_ms } => {
-                (Self::Search { timeout_ms }.ms(cx) / 2).min(SEARCH_RESEND_MS_MAX)
-            }
             Self::Fixed(ms) => ms,
             Self::UntilDeadline => u64::MAX,
         })

@@ -19,6 +19,7 @@ use crate::shard::features::admin::verify_keys::listing;
 use crate::shard::features::admin::{explain, verify_clocks};
 use crate::shard::features::eviction::uses;
 use crate::shard::features::flush::UnfinishedFlushes;
+use crate::shard::features::freshness::{self, Reporter, Rounds};
 use crate::shard::features::search::feed;
 use crate::shard::features::{
     Bootstrap, Evictor, Redis, changes, conversion, notifications, search,
@@ -58,6 +59,8 @@ pub(crate) struct Features {
     pub(crate) flushes: UnfinishedFlushes,
     pub(crate) sweeper: Sweeper,
     pub(crate) observers: Observers,
+    pub(crate) rounds: Rounds,
+    pub(crate) reporter: Reporter,
 }
 
 impl Features {
@@ -147,7 +150,11 @@ impl Features {
             self.release_held(cx);
         }
         self.run_evictor(cx);
+        if self.rounds.has_work() {
+            self.rounds.work(cx);
+        }
         self.observers.with(cx, |cx, observers| {
+            self.reporter.work(cx, &observers.journal);
             notifications::run(cx, &mut observers.notifier, &mut self.redis);
         });
         self.consensus.client.start_submitted(cx);
@@ -241,6 +248,7 @@ impl Features {
         self.hints.on_timer(cx);
         self.observers.with(cx, |cx, observers| feed::on_timer(cx, &mut observers.feed));
         self.observers.with(cx, |cx, observers| changes::on_timer(cx, &mut observers.journal));
+        self.rounds.work(cx);
         self.on_ring_timer(cx);
         if holds::on_timer(cx) {
             self.release_held(cx);
@@ -350,6 +358,10 @@ impl Features {
                     from,
                     *message,
                 );
+            }),
+            Message::Freshness(message) => self.observers.with(cx, |cx, observers| {
+                let sides = (&mut self.rounds, &mut self.reporter);
+                freshness::on_message(cx, sides, &observers.journal, from, *message);
             }),
             Message::Used { tokens, .. } => uses::on_used(cx, tokens),
             Message::AskDigests { call, partition, cursor } => {
@@ -536,6 +548,7 @@ impl Features {
         self.consensus.on_view(cx);
         self.redis.on_view(cx);
         self.reads.review(cx);
+        self.rounds.on_view(cx.view);
         for id in cx.operations.ids() {
             self.notify(cx, id, Event::ViewChange);
             self.consensus.client.start_submitted(cx);
@@ -608,6 +621,8 @@ fn answered_call(message: &Message) -> Option<CallId> {
         search.answered_call()
     } else if let Message::Changes(changes) = message {
         changes.answered_call()
+    } else if let Message::Freshness(freshness) = message {
+        freshness.answered_call()
     } else if let Message::Content(content) = message {
         content.answered_call()
     } else if let Message::Listing(listing) = message {

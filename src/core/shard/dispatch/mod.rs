@@ -39,6 +39,7 @@ use crate::shard::calls::loopback::Loopback;
 use crate::shard::calls::parked::WaitQueues;
 use crate::shard::consensus::{Consensus, value_bytes_min};
 use crate::shard::features::flush::UnfinishedFlushes;
+use crate::shard::features::freshness::{Reporter, Rounds};
 use crate::shard::features::{Bootstrap, Evictor, Notifier, Redis, changes, redis};
 use crate::shard::protocol::{Counters, Input, Output, Recovered, Seq, ShardId, Ticket};
 use crate::shard::replica::{
@@ -146,6 +147,8 @@ impl Shard {
             flushes,
             sweeper: Sweeper::default(),
             observers: Observers::new(),
+            rounds: Rounds::default(),
+            reporter: Reporter::default(),
         };
         Self { shared, features }
     }
@@ -233,6 +236,7 @@ impl Shard {
             self.features.hints.deadline(),
             self.features.observers.feed.deadline(),
             self.features.observers.journal.deadline(),
+            self.features.rounds.deadline(),
             self.features.ring.deadline(),
             self.features.consensus.deadline(),
             self.features.evictor.deadline(),
@@ -251,6 +255,8 @@ impl Shard {
     pub fn has_work(&self) -> bool {
         self.features.pages.has_work()
             || self.features.reads.has_work()
+            || self.features.rounds.has_work()
+            || self.features.reporter.has_work()
             || self.features.redis.subscriptions.grants.has_work()
             || self.features.observers.notifier.has_work(self.shared.loopback.durable())
             || self.features.consensus.has_work()

@@ -75,7 +75,10 @@ impl Features {
             let reply = refusal.into_line().map_or_else(Reply::Fault, error);
             return cx.answer(Origin::Client(ticket), Seq(0), reply);
         }
-        if request.level == Consistency::Available {
+        if request.level == Consistency::Available && Changes::of(&request.op).is_some() {
+            // A feed has no attempt to repeat, and any replica can serve it.
+            request.set_consistency(Consistency::One);
+        } else if request.level == Consistency::Available {
             cx.begin_available(ticket, &mut request);
         }
         self.route(cx, ticket, request);
@@ -105,8 +108,7 @@ impl Features {
                 self.redis.begin_batch(cx, Origin::Client(ticket), *request, path)
             }
             Path::ChangeFeed => self.observers.with(cx, |cx, observers| {
-                let changes = Changes::of(&request.op).expect("the plan matched it").clone();
-                ChangesOp::begin(cx, &mut observers.journal, ticket, changes, request.left_ms)
+                ChangesOp::begin(cx, &mut observers.journal, ticket, &request)
             }),
             Path::ConvergentWrite => {
                 // A client may repeat the write under the id that an unknown outcome gives it.

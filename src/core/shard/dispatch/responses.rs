@@ -8,6 +8,7 @@ use crate::marks::sometimes;
 use crate::shard::calls::operations::AnyOperation;
 use crate::shard::calls::{Context, Event, OperationId, Responder};
 use crate::shard::features::flush::UnfinishedFlushes;
+use crate::shard::features::freshness::Reporter;
 use crate::shard::features::{IndexFeed, Journal, Redis};
 use crate::shard::protocol::{CallId, Message, Seq, Verdict};
 use crate::shard::replication::dedup::old_ids;
@@ -66,6 +67,8 @@ impl Features {
         } else if owner == TypeId::of::<IndexFeed>() {
             self.observers
                 .with(cx, |cx, observers| operation.resume(cx, id, &mut observers.feed, event));
+        } else if owner == TypeId::of::<Reporter>() {
+            operation.resume(cx, id, &mut self.reporter, event);
         } else if owner == TypeId::of::<ContentCheck>() {
             operation.resume(cx, id, &mut self.content_check, event);
         } else if owner == TypeId::of::<UnfinishedFlushes>() {

@@ -6,6 +6,7 @@ pub(crate) mod conversion;
 pub(crate) mod eviction;
 pub(crate) mod flush;
 pub(crate) mod forecast;
+pub(crate) mod freshness;
 pub(crate) mod notifications;
 pub(crate) mod redis;
 pub(crate) mod search;

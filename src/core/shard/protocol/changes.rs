@@ -1,12 +1,13 @@
 //! The messages of the change feed.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{CallId, Message, Route, ShardId};
 use crate::api::Read;
 use crate::api::changes::KeyFilter;
 use crate::causality::{NodeId, NodeTag, PartitionClock};
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{BucketId, Key, PartitionId, Token};
 
 /// A message of the change feed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,11 +21,15 @@ pub(crate) enum Envelope {
     Part(NodeId, Poll),
     /// A shard's answer for its partitions of a poll.
     Answer { call: CallId, outcomes: Vec<(PartitionId, Result<FeedProgress, Refusal>)> },
-    /// A key that a waiting request follows has changed.
-    Wake { call: CallId },
-    /// A consumer is following the feed, so the node should keep its journals; `None` reaches all
-    /// of its shards.
-    Keep(Option<ShardId>),
+    /// From a coordinator's shard to a node: consumers follow the feed, so keep the journals, and
+    /// some of them wait for these prefixes.
+    Watch(ShardId, Vec<Prefix>),
+    /// The same for one shard of this node, with the node and the shard that watch.
+    Watched(ShardId, (NodeId, ShardId), Vec<Prefix>),
+    /// To a shard that watches: keys with these prefixes may have changed.
+    Wake(ShardId, Vec<Prefix>),
+    /// From that shard to one of its waiting requests.
+    Woken { call: CallId },
     /// A backup waits for the events that the sender's clock lacks.
     Repair(PartitionId, PartitionClock),
 }
@@ -36,11 +41,13 @@ pub(crate) struct Poll {
     pub(crate) filter: KeyFilter,
     /// Most events for all its partitions together.
     pub(crate) limit: u32,
-    /// Whether the coordinator wants to be woken if there is nothing to report.
-    pub(crate) waits: bool,
     pub(crate) left_ms: u32,
-    pub(crate) partitions: Vec<(PartitionId, Start)>,
+    /// Each with the events that the replica must have besides those of the start.
+    pub(crate) partitions: Vec<(PartitionId, Start, PartitionClock)>,
 }
+
+/// The keys that a consumer waits for.
+pub(crate) type Prefix = (BucketId, Bytes);
 
 /// Where a poll begins in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +66,8 @@ pub(crate) enum Refusal {
     Forgotten,
     /// The replica does not serve the partition now.
     NotServed,
+    /// The replica lacks writes that the request must reflect.
+    Stale,
 }
 
 /// The changes of one partition, and the position after them.
@@ -72,18 +81,22 @@ pub(crate) struct FeedProgress {
 impl ChangesMessage {
     /// The call that this message answers, if the message is for a coordinator.
     pub(crate) fn answered_call(&self) -> Option<CallId> {
-        let (Envelope::Answer { call, .. } | Envelope::Wake { call }) = self.0 else { return None };
+        let (Envelope::Answer { call, .. } | Envelope::Woken { call }) = self.0 else {
+            return None;
+        };
         Some(call)
     }
 
     pub(crate) fn route(&self) -> Route {
         match &self.0 {
             Envelope::Poll(poll) | Envelope::Part(_, poll) => {
-                Route::Partition(poll.partitions.first().map_or(PartitionId(0), |(id, _)| *id))
+                Route::Partition(poll.partitions.first().map_or(PartitionId(0), |(id, ..)| *id))
             }
-            Envelope::Answer { call, .. } | Envelope::Wake { call } => Route::Shard(call.shard()),
+            Envelope::Answer { call, .. } | Envelope::Woken { call } => Route::Shard(call.shard()),
             Envelope::Repair(id, _) => Route::Partition(*id),
-            Envelope::Keep(shard) => Route::Shard(shard.unwrap_or_default()),
+            Envelope::Watch(shard, _) | Envelope::Watched(shard, ..) | Envelope::Wake(shard, _) => {
+                Route::Shard(*shard)
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use super::changes::ChangesMessage;
 use super::confirm::Confirmation;
 use super::consensus::Envelope;
 use super::content_check::ContentMessage;
+use super::freshness::FreshnessMessage;
 use super::listing::ListingMessage;
 pub use super::relay::{Payload, Relay};
 pub use super::ring::{Requests, RequestsPage, RingMessage};
@@ -271,6 +272,8 @@ pub enum Message {
     },
     /// A message of the change feed.
     Changes(Box<ChangesMessage>),
+    /// Asks which writes a search or a change feed must reflect, or answers that.
+    Freshness(Box<FreshnessMessage>),
     /// Asks a replica to coordinate a write, or a batch for one replica group.
     #[serde(skip)]
     Forward {
@@ -708,6 +711,7 @@ impl Message {
             Self::Ring(message) => message.route(),
             Self::Fenced { message, .. } | Self::Settled(message) => message.route(),
             Self::Changes(message) => message.route(),
+            Self::Freshness(message) => message.route(),
             Self::Confirm(message) => message.route(),
             Self::Content(message) => message.route(),
             Self::Listing(message) => message.route(),

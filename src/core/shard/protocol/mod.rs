@@ -9,6 +9,7 @@ pub(crate) mod content_check;
 pub(crate) mod copies;
 pub(crate) mod cut;
 pub(crate) mod faults;
+pub(crate) mod freshness;
 mod io;
 pub(crate) mod ledger;
 pub(crate) mod listing;

@@ -20,8 +20,8 @@ const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300
 /// Runs the timers of the first node and polls it, while none of its disk reads ends.
 fn poll(world: &mut World, now: Now, start: Start) -> Position {
     let filter = KeyFilter { bucket: BucketId(0), prefix: Bytes::new(), allowed: Vec::new() };
-    let partitions = vec![(PartitionId(0), start)];
-    let poll = Poll { call: CallId(1), filter, limit: 9, waits: false, left_ms: 100, partitions };
+    let partitions = vec![(PartitionId(0), start, crate::causality::PartitionClock::new())];
+    let poll = Poll { call: CallId(1), filter, limit: 9, left_ms: 100, partitions };
     let (unit, mut out) = (&mut world.nodes[0].units[0], Output::default());
     for input in
         [Input::Tick, Input::Peer { from: node_id(1), message: Envelope::Poll(poll).into() }]

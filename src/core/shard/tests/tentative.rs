@@ -417,7 +417,9 @@ fn a_run_with_ttls_needs_no_log_unless_its_leader_has_missed_a_value() {
         world.cut.clear();
         let mut request = run("new");
         let Op::Batch { items, .. } = &mut request.op else { unreachable!() };
-        items.iter_mut().for_each(|item| item.expiry = Expiry::After(HOUR_MS));
+        for item in items {
+            item.expiry = Expiry::After(HOUR_MS);
+        }
         assert!(world.call(2, request).has_written());
         pass(&mut world, 500);
         for node in 0..3 {

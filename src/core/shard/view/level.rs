@@ -31,7 +31,12 @@ impl Demand {
 
     #[inline(always)]
     pub(crate) fn of_read(request: &Request) -> Self {
-        let (level, number) = (request.level.with_number(request.r), request.r);
+        Self::of_read_at(request.level, request.r)
+    }
+
+    #[inline(always)]
+    pub(crate) fn of_read_at(level: Consistency, number: Option<u8>) -> Self {
+        let level = level.with_number(number);
         Self { number, is_strict: level == Consistency::Strict, ..Self::at(level) }
     }
 

@@ -70,6 +70,15 @@ fn gauges(facts: &Facts<'_>, of: &str) -> Value {
     Value::Object(named.collect())
 }
 
+/// An index that is still starting does not know its partitions, so the layout gives their number.
+fn index_figures(facts: &Facts<'_>, layout: Option<&Layout>, owned: usize) -> Map<String, Value> {
+    let expected = owned * layout.map_or(0, |layout| layout.extension.indexes.enabled().count());
+    let figures = facts.gauges.index.figures().map(|(name, figure)| {
+        (name.into(), if name == "partitions" { figure.max(expected) } else { figure }.into())
+    });
+    figures.collect()
+}
+
 /// Notes for the operator about the members' conditions, and this node's storage.
 fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
     let figures: BTreeMap<&str, u64> = facts.gauges.figures().collect_map();
@@ -133,8 +142,6 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     notes.extend(hint_note(facts).into_iter().chain(credentials::notes(facts)));
     notes.extend(layout.into_iter().flat_map(conversion_notes));
     notes.extend(facts.gauges.flush_notes().into_iter().chain(facts.gauges.index.notes()));
-    let search: Map<String, Value> =
-        facts.gauges.index.figures().map(|(name, figure)| (name.into(), figure.into())).collect();
     notes.extend(layout.into_iter().flat_map(fragile_sites));
     let (clocks, lost_lines) = (facts.gauges.clocks(), facts.gauges.log_lines_dropped());
     notes.extend(clocks.notes.iter().cloned());
@@ -171,7 +178,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "storage": gauges(facts, "storage_"),
         "divergence": gauges(facts, "sync_"),
         "hints": hints(facts),
-        "search": search,
+        "search": index_figures(facts, layout, owned.unwrap_or_default()),
         "log_lines_dropped": lost_lines,
         "clock": {
             "now_ms": facts.now.unix_ms,
@@ -237,6 +244,7 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&
             "embedder": index.embedder.name(),
             "search_fields": fields.searched,
             "embed_fields": fields.embedded,
+            "search_prefixes": fields.prefixes,
             "single_partition": layout.is_some_and(|it| it.is_single_partition(id)),
             "convergent": layout.is_some_and(|it| it.is_convergent(id)),
             "evict": layout.is_some_and(|it| it.evicts(id)),

@@ -89,6 +89,7 @@ pub(super) enum Field {
     CountBy,
     SearchFields,
     EmbedFields,
+    SearchPrefixes,
     Contents,
     Summarize,
     Upload,
@@ -101,7 +102,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 75] = [
+const FIELDS: [(Field, &str); 76] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -168,6 +169,7 @@ const FIELDS: [(Field, &str); 75] = [
     (Field::CountBy, "count_by"),
     (Field::SearchFields, "search_fields"),
     (Field::EmbedFields, "embed_fields"),
+    (Field::SearchPrefixes, "search_prefixes"),
     (Field::Contents, "contents"),
     (Field::Summarize, "summarize"),
     (Field::Upload, "upload"),

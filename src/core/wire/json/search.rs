@@ -68,7 +68,7 @@ pub(super) fn parse(
         _ => unreachable!("the caller matched a search command"),
     };
     Ok(Search {
-        fresh: fields.flag(Field::Fresh)?,
+        fresh: fields.switch(Field::Fresh)?.unwrap_or(true),
         allow_partial: fields.flag(Field::AllowPartial)?,
         refinement,
         ..search::search(bucket, goal, fields.count(Field::Limit)?, session)?
@@ -93,6 +93,7 @@ pub(super) fn field_change(fields: &Fields<'_>) -> Result<FieldChange, Fault> {
     Ok(FieldChange {
         searched: list(Field::SearchFields, "search_fields")?,
         embedded: list(Field::EmbedFields, "embed_fields")?,
+        prefixes: list(Field::SearchPrefixes, "search_prefixes")?,
     })
 }
 
@@ -150,7 +151,7 @@ pub(super) fn put(out: &mut BytesMut, searched: &Searched, base64: bool) {
         }
         Results::NoKey | Results::Rebuilding => {}
     }
-    if !searched.missing.is_empty() {
+    if !searched.missing.is_empty() || searched.has_gaps {
         raw(out, r#","partial":true"#);
         list(out, "missing", &searched.missing, |out, id| raw(out, &id.0.to_string()));
     }

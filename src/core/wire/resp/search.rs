@@ -1,5 +1,5 @@
-//! `KV.SEARCH query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH] [PARTIAL]
-//! [FILTER query] [SORTBY field [ASC|DESC]] [CURSOR cursor] [COUNTBY field]...`.
+//! `KV.SEARCH query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH|STALE]
+//! [PARTIAL] [FILTER query] [SORTBY field [ASC|DESC]] [CURSOR cursor] [COUNTBY field]...`.
 //!
 //! `KV.SEARCH` returns a map of `total`, `skipped`, `unembedded`, `missing`, `warnings` and `hits`.
 //! With one of its last four options, `cursor` and `counts` may follow. `CURSOR 0` is the first
@@ -24,7 +24,7 @@ pub(super) fn plan(
     session: &Session,
 ) -> Result<(Request, Body), Refusal> {
     let (mut mode, mut limit, mut threshold, mut level) = ("text".to_owned(), None, None, None);
-    let (mut fresh, mut allow_partial) = (false, false);
+    let (mut fresh, mut allow_partial) = (true, false);
     let mut options = search::Options::default();
     let mut indexes = 2..arguments.len();
     while let Some(name) = indexes.next() {
@@ -32,6 +32,7 @@ pub(super) fn plan(
         let mut value = || next().map(|at| arguments.shown(at, OPTION_BYTES_MAX));
         match arguments.shown(name, OPTION_BYTES_MAX).to_ascii_lowercase().as_str() {
             "fresh" => fresh = true,
+            "stale" => fresh = false,
             "partial" => allow_partial = true,
             "mode" => mode = value()?,
             "limit" => limit = Some(value()?.parse().map_err(|_not_a_number| not_an_integer())?),

@@ -115,7 +115,7 @@ async function searchValues(element, { bucket, parameters, isIndexed }, query) {
   const load = async (more) => {
     try {
       const found = await get("v1/search", { bucket, query, ...Object.fromEntries(options), ...more,
-        limit: 20, fresh: true, allow_partial: true, encoding: "base64" });
+        limit: 20, allow_partial: true, encoding: "base64" });
       rows.push(...found.hits.map((hit) => [link(bucket, hit.key), hitView(hit, asked)]));
       const { cursor, counts = {}, unembedded } = found;
       show(element,

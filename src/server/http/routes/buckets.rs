@@ -141,9 +141,9 @@ pub(super) struct SearchOptions {
     mode: Option<String>,
     /// Hits to return, 1 to 1000; the default is 10.
     limit: Option<u32>,
-    /// Wait until the index has every acknowledged write.
+    /// Whether the search reflects every acknowledged write; the default is true.
     fresh: Option<bool>,
-    /// Answer even if some partitions cannot be searched.
+    /// Answer even if some partitions or values cannot be searched.
     allow_partial: Option<bool>,
     level: Option<Level>,
     /// The request's timeout, 1 to 60000.
@@ -272,6 +272,8 @@ struct Bucket {
     search_fields: Vec<String>,
     /// The fields that are embedded; empty = those that are searched.
     embed_fields: Vec<String>,
+    /// The prefixes of the keys that are indexed; empty = all keys.
+    search_prefixes: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -318,6 +320,8 @@ struct PolicyChange {
     search_fields: Option<Vec<String>>,
     /// The fields that are embedded; empty = those that are searched.
     embed_fields: Option<Vec<String>>,
+    /// The prefixes of the keys that are indexed; empty = all keys.
+    search_prefixes: Option<Vec<String>>,
 }
 
 /// Write several keys: all of them, or none

@@ -45,7 +45,7 @@ use peerage_core::shard::{resetting_cursor, summarize_cursor};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::parameters::{Encoding, NoFields, Parameters};
+use super::parameters::{Encoding, Level, NoFields, Parameters};
 use crate::http::buffers::transfer_time;
 use crate::http::caller::Caller;
 use crate::http::connection::Allowance;
@@ -75,6 +75,7 @@ pub(super) struct ChangeOptions {
     limit: Option<u32>,
     /// How long to wait for an event, 0 (the default) to 30000. A stream ignores it.
     wait_ms: Option<u32>,
+    level: Option<Level>,
     encoding: Option<Encoding>,
 }
 
@@ -84,7 +85,7 @@ struct ChangeBatch {
     events: Vec<ChangeEvent>,
     /// Resumes after these events, on any node.
     cursor: String,
-    /// Whether nothing is known to be pending.
+    /// Whether every write has been reported that a read at the same level would have seen.
     caught_up: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<Encoding>,

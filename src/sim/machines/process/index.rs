@@ -52,6 +52,9 @@ impl IndexHost {
         self.works_at = None;
         self.plan(now);
         let message = |next| match next {
+            Outgoing::Inquiry(inquiry) => {
+                SearchMessage::answer(inquiry.asker, inquiry.run(|find| find()).0)
+            }
             Outgoing::Answer(asker, answer) => SearchMessage::answer(asker, answer),
             Outgoing::Page(request) => SearchMessage::page(request),
             Outgoing::Text(partition, key) => SearchMessage::text(partition, key),

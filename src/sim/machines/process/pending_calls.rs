@@ -100,6 +100,7 @@ impl PendingCalls {
             | Message::Confirm(_)
             | Message::Content(_)
             | Message::Survey(_)
+            | Message::Freshness(_)
             | Message::Listing(_)
             | Message::Tracking(_)
             | Message::Broadcast { .. }
@@ -213,6 +214,7 @@ impl PendingCalls {
             | Message::Confirm(_)
             | Message::Content(_)
             | Message::Survey(_)
+            | Message::Freshness(_)
             | Message::Listing(_)
             | Message::Tracking(_)
             | Message::Broadcast { .. }

@@ -211,6 +211,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "converters", (0, 8), |o| Slot::Byte(&mut o.converters)),
     // Further clients that keep a copy of a bucket by following the change feed.
     setting("random", "consumers", (0, 8), |o| Slot::Byte(&mut o.consumers)),
+    // Further clients that expect search and the feed to reflect every acknowledged write (FR1).
+    setting("random", "followers", (0, 8), |o| Slot::Byte(&mut o.followers)),
     // Whether an operator makes the racers' databases single partitions while they run.
     setting("random", "single_partition", ANY, |o| Slot::Flag(&mut o.single_partition)),
     // Whether, after all other checks, most replicas of two large collections are lost during a

@@ -120,6 +120,8 @@ impl Feeds<'_> {
     ) -> Result<u64, Stop> {
         let (bucket, name) = (reading.bucket, &reading.bucket.name);
         let call = Call::read("CHANGES").text("bucket", name).text("summarize", "head");
+        // The barriers decide what a restore point needs.
+        let call = call.level(peerage_client::Level::One);
         let call = match self.positions.get(name) {
             Some(feed) => call.text("cursor", &feed.cursor),
             None => call.json("snapshot", "true"),

@@ -1,7 +1,7 @@
 //! What search reads of a paged collection.
 //!
-//! An excerpt is the head followed by the beginning of the collection's text. It is never stored.
-//! It still decodes as a head, so nothing can take it for a shorter collection.
+//! An excerpt is the head, a byte that says whether the text is cut, and the beginning of the text.
+//! It is never stored. It decodes as a head, so nothing can take it for a shorter collection.
 
 use std::array;
 
@@ -14,7 +14,7 @@ use crate::limits::{INDEXED_BYTES_MAX, INDEXED_PAGES_BYTES_MAX};
 impl Paged {
     /// The excerpt of a stored collection that has pages.
     pub(crate) fn excerpt(&mut self, source: &mut PageSource<'_>) -> Result<Bytes, Miss> {
-        let (tree, mut text) = (self.element_tree(), Bytes::new());
+        let (tree, mut text, mut is_cut) = (self.element_tree(), Bytes::new(), false);
         // Names, ids and binary values take room in the pages, and are not part of the text.
         for bytes in [INDEXED_BYTES_MAX + INDEXED_BYTES_MAX / 4, INDEXED_PAGES_BYTES_MAX] {
             let count = self.rank_after_bytes(source, tree, (0, bytes))?;
@@ -25,18 +25,19 @@ impl Paged {
             };
             let is_enough;
             (text, is_enough) = beginning(self.kind, &part?);
+            is_cut = is_enough || count < self.len(tree);
             if is_enough || count == self.len(tree) {
                 break;
             }
         }
-        Ok([&self.head.encode(), &text[..]].concat().into())
+        Ok([&self.head.encode(), &[is_cut.into()][..], &text[..]].concat().into())
     }
 }
 
 /// The indexed text of an inline collection, and whether further members would add nothing to it.
 fn beginning(kind: Kind, payload: &Bytes) -> (Bytes, bool) {
     if kind == Kind::Hash {
-        return searchable_hash(payload);
+        return searchable_hash(payload, INDEXED_BYTES_MAX);
     }
     let all = searchable_of(kind, payload);
     let text = str::from_utf8(&all).expect("the text of a collection is UTF-8");
@@ -46,12 +47,17 @@ fn beginning(kind: Kind, payload: &Bytes) -> (Bytes, bool) {
 impl Head {
     /// The excerpt of a collection with this head, which begins like an inline one.
     pub(crate) fn with_text_of(&self, kind: Kind, inline: &Bytes) -> Bytes {
-        [self.encode(), beginning(kind, inline).0].concat().into()
+        [&self.encode(), &[1][..], &beginning(kind, inline).0].concat().into()
     }
 
     /// The text in an excerpt that begins with this head. A stored head has none.
     pub(in crate::api::collection) fn text_in(&self, excerpt: &Bytes) -> Bytes {
-        excerpt.slice(self.encode().len().min(excerpt.len())..)
+        excerpt.slice((self.encode().len() + 1).min(excerpt.len())..)
+    }
+
+    /// Whether an excerpt that begins with this head lacks some of the text.
+    pub(crate) fn is_cut_in(&self, excerpt: &[u8]) -> bool {
+        excerpt.get(self.encode().len()) == Some(&1)
     }
 }
 
@@ -66,11 +72,13 @@ mod tests {
         for (fields, name_bytes) in [(3, 4), (1_500, 4), (1_500, 1_000)] {
             let field = |it| (format!("{it:0name_bytes$}").into(), format!("{it:1000}").into());
             let inline = encode_members(Kind::Hash, &(0..fields).map(field).collect());
-            let (mut pages, text) = (Pages::default(), searchable_of(Kind::Hash, &inline));
+            let (mut pages, text) = (Pages::default(), beginning(Kind::Hash, &inline).0);
             let head = pages.store(Paged::open(Kind::Hash, inline, 2_048).into_new());
             assert!(searchable_of(Kind::Hash, &head).is_empty());
             let excerpt = Paged::open(Kind::Hash, head, 2_048).excerpt(&mut pages.source());
-            assert!(searchable_of(Kind::Hash, &excerpt.unwrap()) == text, "{fields} fields");
+            let excerpt = excerpt.unwrap();
+            assert!(searchable_of(Kind::Hash, &excerpt) == text, "{fields} fields");
+            assert_eq!(Head::decode(Kind::Hash, &excerpt).unwrap().is_cut_in(&excerpt), fields > 3);
         }
     }
 }

@@ -34,7 +34,8 @@ const PLACEHOLDER_ROUNDS: u64 = 3;
 /// How long a decision stays, in milliseconds. It locks nothing, and a busy log drops it for free.
 const DECISION_MS: u64 = 3_000;
 /// Decisions are dropped together at this interval, in milliseconds, so that they share an fsync.
-/// Otherwise they would keep the disks of a quiet cluster busy, and requests would wait behind them.
+/// Otherwise they would keep the disks of a quiet cluster busy, and requests would wait behind
+/// them.
 const DECISION_SWEEP_MS: u64 = 2_000;
 /// The decision of a large transaction stays this many milliseconds for each partition, because its
 /// coordinator resolves a few partitions at a time.

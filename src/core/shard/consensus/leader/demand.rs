@@ -4,8 +4,7 @@
 //! the partitions of a transaction, their entries also share one bundle and one fsync on each
 //! replica. So the replica that needs a log first leads it, and the lead follows a replica that
 //! sends most of the requests. If none does, the lead returns to the first replica, which spreads
-//! the logs evenly. Source: follow-the-workload, in Taft et al., "CockroachDB: The Resilient
-//! Geo-Distributed SQL Database", 2020.
+//! the logs evenly. Source: follow-the-workload, in Taft et al., SIGMOD 2020.
 
 use smallvec::SmallVec;
 

@@ -1,10 +1,11 @@
 //! How a leader hands its log to another replica, because it is [unfit](Unfit) or because that
 //! replica sends the requests (`demand.rs`).
 //!
-//! An unfit leader leaves only if the others form a healthy majority without it; otherwise it is still
-//! the best leader for reads and deletes. It first finishes the entry in flight, so that no outcome
-//! becomes unknown. Then it names the most advanced replica as its successor, which need not wait
-//! for a timeout. Source: leadership transfer in Ongaro, "Consensus: Bridging Theory and Practice".
+//! An unfit leader leaves only if the others form a healthy majority without it; otherwise it is
+//! still the best leader for reads and deletes. It first finishes the entry in flight, so that no
+//! outcome becomes unknown. Then it names the most advanced replica as its successor, which need
+//! not wait for a timeout. Source: leadership transfer in Ongaro, "Consensus: Bridging Theory and
+//! Practice".
 //!
 //! If the stalled write belongs to another partition, a leader that has room steps down after two
 //! seconds. A full candidate that has missed writes cannot catch up, and yields to a replica that
@@ -47,6 +48,7 @@ pub(super) struct Handoff {
 
 /// The leader's unfinished work.
 #[derive(Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent conditions")]
 pub(super) struct Workload {
     pub(super) has_requests: bool,
     pub(super) has_replies: bool,

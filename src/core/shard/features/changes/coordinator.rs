@@ -1,36 +1,54 @@
 //! Coordinates a request of the feed.
 //!
-//! A *round* asks one replica of each partition, preferably the one that answered last, and then
-//! the others for as long as they decline or stay silent. If the round finds no event, the request
-//! sleeps until a replica wakes it, and starts another. It keeps nothing after its reply.
+//! A *round* first learns which writes it must reflect (`freshness/`), and with that which
+//! partitions have not changed (`frontier`). Each other partition is a *lane*. It asks one replica,
+//! preferably the one that answered last, and then the others for as long as they decline or stay
+//! silent. If the round finds no event, the request sleeps until a replica wakes it, and starts
+//! another. It keeps nothing after its reply.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
 
 use rand::RngExt;
 
-use super::cursor::{Cursor, feed_tag};
+use super::cursor::{Cursor, Header, feed_tag};
+use super::frontier::Frontier;
 use super::journal::Journal;
+use super::lane::Lane;
 use super::share;
 use super::summary::Summary;
-use super::watchers::RENEWAL_MS;
 use crate::api::changes::ChangeBatch;
 use crate::api::deadline::Deadline;
-use crate::api::{Changes, Fault, Reply};
-use crate::causality::{Entry, NodeId, NodeTag};
+use crate::api::{Changes, Fault, Reply, Request};
+use crate::causality::{Entry, NodeId};
 use crate::cluster::ClusterId;
 use crate::hash::{PartitionId, Token};
 use crate::limits::{CHANGES_BYTES_MAX, FEED_STALL_MS, REPLICA_TIMEOUT_MS};
 use crate::marks::sometimes;
+use crate::ordering::CollectMap;
 use crate::shard::calls::{
-    Context, Event, Next, Operation, OperationId, Operations, Patience, Responder, order,
+    Context, Event, Next, Operation, OperationId, Operations, Patience, Responder,
 };
-use crate::shard::protocol::changes::{Envelope, FeedProgress, Poll, Position, Refusal, Start};
+use crate::shard::features::freshness;
+use crate::shard::protocol::changes::{
+    Envelope, FeedProgress, Poll, Position, Prefix, Refusal, Start,
+};
+use crate::shard::protocol::freshness::{Envelope as Freshness, Question, Required};
 use crate::shard::protocol::{Message, Origin, Seq, Ticket, unavailable};
+use crate::shard::view::Quorum;
 use crate::time::Mono;
 
-/// The least time between two rounds of a consumer that has caught up and is willing to wait, in
-/// milliseconds. A round costs about as much for one event as for hundreds.
+/// A consumer that has caught up and is willing to wait has at most one round in each period of
+/// this many milliseconds. A round costs about as much for one event as for hundreds.
 const PACE_MS: u64 = 50;
+/// How long a round waits for a replica that lacks recent writes before it asks another, in
+/// milliseconds. They are usually on their way, and a change of replica costs more.
+const STALE_MS: u64 = 100;
+/// The first pause before such a replica is asked again, in milliseconds. It doubles.
+const PAUSE_MS_MIN: u64 = 2;
+/// The pause from which on that replica is told to fetch those writes.
+const HASTE_MS: u64 = 16;
 /// Set in the request index of a poll that resets its partitions; the other bits are the round.
 const RESETS: usize = 1;
 
@@ -40,13 +58,17 @@ pub(crate) struct ChangesOp {
     id: OperationId,
     ticket: Ticket,
     request: Changes,
+    question: Question,
     cluster: ClusterId,
     /// The time for one round, in milliseconds.
     timeout_ms: u32,
     waits_until: Mono,
-    /// The partition of the first lane.
-    first: u16,
-    lanes: Vec<Lane>,
+    partitions: Range<u16>,
+    /// By partition number.
+    lanes: BTreeMap<u16, Lane>,
+    /// The positions of the partitions that have no lane, and the time up to which those are
+    /// settled at least.
+    shared: Option<(Arc<Frontier>, u64)>,
     /// What the request has in place of a cursor. Its round only finds the positions.
     summary: Option<Summary>,
     /// Whether the feed has other partitions or keys than the cursor, so that all slots are reset.
@@ -54,50 +76,75 @@ pub(crate) struct ChangesOp {
     stalled_ms: u64,
     round: u8,
     began: Mono,
-    /// When the next round begins; `None` during a round.
-    sleeps_until: Option<Mono>,
-    /// During a round, when to ask others in place of silent replicas.
-    next_ask: Mono,
+    stage: Stage,
     /// Whether a replica has reported a change since the round began.
     is_woken: bool,
 }
 
-/// The state of one partition.
-#[derive(Debug, Default)]
-struct Lane {
-    /// `None` until a new feed has heard from the partition.
-    position: Option<Position>,
-    /// The replicas that have been asked in this round, each with its refusal once that has come.
-    asked: Vec<(NodeId, Option<Refusal>)>,
-    /// Whether the lane has asked for a reset in this round.
-    is_resetting: bool,
-    /// The answer that the lane has accepted, and whether that answer follows a reset.
-    progress: Option<(FeedProgress, bool)>,
+#[derive(Debug)]
+enum Stage {
+    /// Until the next round.
+    Sleeping(Mono),
+    /// Waits to learn which writes the round must reflect.
+    Asking,
+    Polling(Polls),
+}
+
+#[derive(Debug)]
+struct Polls {
+    required: Arc<Required>,
+    /// When to ask others in place of silent replicas.
+    next_ask: Mono,
+    patient_until: Mono,
+    /// When to ask stale replicas again, and the pause before that.
+    retry_at: Option<Mono>,
+    pause_ms: u64,
 }
 
 impl Operation for ChangesOp {
     type Owner = Journal;
 
     fn wake(&self) -> Mono {
-        match self.sleeps_until {
-            Some(until) => until.min(self.waits_until),
-            None => self.next_ask.min(self.deadline().at()),
+        match &self.stage {
+            Stage::Sleeping(until) => self.waits_until.min(*until),
+            Stage::Asking => self.deadline().at(),
+            Stage::Polling(polls) => self.deadline().wake(polls.retry_at).min(polls.next_ask),
         }
     }
 
     fn step(
-        self: Box<Self>,
+        mut self: Box<Self>,
         cx: &mut Context<'_>,
         journal: &mut Journal,
         event: Event,
     ) -> Next<Self> {
+        let round = usize::from(self.round);
+        let is_current = |by: Responder| by.request_index >> 1 == round;
         match event {
-            Event::Answer(by, Message::Changes(message)) => {
-                self.on_message(cx, journal, by, message.0)
+            Event::Answer(by, Message::Changes(message)) => match message.0 {
+                Envelope::Answer { outcomes, .. } if is_current(by) => self.on_answer(by, outcomes),
+                Envelope::Woken { .. } => {
+                    sometimes!("a waiting change feed was woken");
+                    self.look_again();
+                }
+                Envelope::Answer { .. }
+                | Envelope::Poll(_)
+                | Envelope::Part(..)
+                | Envelope::Watch(..)
+                | Envelope::Watched(..)
+                | Envelope::Wake(..)
+                | Envelope::Repair(..) => {}
+            },
+            Event::Answer(by, Message::Freshness(message)) if is_current(by) => {
+                if let (Freshness::Known(_, required), Stage::Asking) = (message.0, &self.stage) {
+                    self.begin_polls(cx, journal, required);
+                }
             }
-            Event::Timer | Event::ViewChange => self.advance(cx, journal),
-            Event::Answer(..) | Event::RingChange => Some(self),
+            // A replica that is cut off pushes nothing.
+            Event::ViewChange => self.look_again(),
+            Event::Timer | Event::Answer(..) | Event::RingChange => {}
         }
+        self.advance(cx, journal)
     }
 }
 
@@ -106,52 +153,83 @@ impl ChangesOp {
         cx: &mut Context<'_>,
         journal: &mut Journal,
         ticket: Ticket,
-        mut request: Changes,
-        timeout_ms: u32,
+        request: &Request,
     ) -> Result<(), Fault> {
-        let layout = cx.view.require_layout()?;
-        let (cluster, used) = (layout.cluster, cx.view.partitions_of(request.filter.bucket));
-        let bytes = request.cursor.take();
-        let mut summary = bytes.as_deref().and_then(Summary::decode);
-        let cursor = bytes.filter(|_| summary.is_none());
-        let mut cursor =
-            cursor.map(|bytes| Cursor::decode(&bytes, cluster, &request.filter)).transpose()?;
-        let first = u16::try_from(used.start).expect("the ring has at most 16,384 partitions");
-        let feed = feed_tag(cluster, &request.filter);
-        let own = (feed, first, used.len());
-        let is_other = |cursor: &mut Cursor| {
-            (cursor.feed.unwrap_or(feed), cursor.first, cursor.positions.len()) != own
-        };
-        let has_moved = cursor.take_if(is_other).is_some()
-            || summary
-                .take_if(|summary| (summary.feed, summary.first, summary.partitions) != own)
-                .is_some();
-        let idle_ms = cursor.as_ref().and_then(|cursor| cursor.idle_ms(cx.now.unix_ms));
-        let Cursor { positions, stalled_ms, .. } = cursor.unwrap_or_default();
-        let mut positions = positions.into_iter();
-        let lanes = used.map(|_| Lane { position: positions.next(), ..Lane::default() }).collect();
-        let pause_ms = idle_ms.map_or(0, |idle_ms| PACE_MS.saturating_sub(idle_ms));
-        let (id, now) = (cx.operations.open(), cx.now.mono);
-        let operation = Box::new(Self {
-            id,
+        let mut changes = Changes::of(&request.op).expect("the plan matched it").clone();
+        let (cluster, bucket) = (cx.view.require_layout()?.cluster, changes.filter.bucket);
+        let used = cx.view.partitions_of(bucket);
+        let [first, end] = [used.start, used.end]
+            .map(|number| u16::try_from(number).expect("the ring has at most 16,384 partitions"));
+        Quorum::of_read(cx.view, request, cx.view.replicas(PartitionId(first)))?;
+        let (cursor, now) = (changes.cursor.take(), cx.now.mono);
+        let mut operation = Box::new(Self {
+            id: cx.operations.open(),
             ticket,
+            question: freshness::question(request, bucket, true),
             cluster,
-            timeout_ms,
-            waits_until: now.plus_ms(request.wait_ms.into()),
-            request,
-            first,
-            lanes,
-            summary,
-            has_moved,
-            stalled_ms,
+            timeout_ms: request.left_ms,
+            waits_until: now.plus_ms(changes.wait_ms.into()),
+            request: changes,
+            partitions: first..end,
+            lanes: BTreeMap::new(),
+            shared: None,
+            summary: None,
+            has_moved: false,
+            stalled_ms: 0,
             round: 0,
             began: now,
-            sleeps_until: Some(now.plus_ms(pause_ms)),
-            next_ask: now,
+            stage: Stage::Sleeping(now),
             is_woken: false,
         });
-        cx.start(id, operation, |operation, cx| operation.advance(cx, journal));
+        if let Some(cursor) = cursor {
+            operation.start_from(cx, journal, &cursor)?;
+        }
+        if operation.shared.is_none() && operation.lanes.is_empty() {
+            operation.lanes = (first..end).map(|number| (number, Lane::default())).collect_map();
+        }
+        if now < operation.waits_until {
+            journal.listeners.add(&operation.prefix(), cx.operations.call(operation.id, 0), now);
+        }
+        cx.start(operation.id, operation, |operation, cx| operation.advance(cx, journal));
         Ok(())
+    }
+
+    /// Takes the positions of a cursor or a summary, unless it is of other partitions or keys.
+    fn start_from(
+        &mut self,
+        cx: &Context<'_>,
+        journal: &Journal,
+        bytes: &[u8],
+    ) -> Result<(), Fault> {
+        let (filter, first) = (&self.request.filter, self.partitions.start);
+        let feed = feed_tag(self.cluster, filter);
+        let own = (feed, first, self.partitions.len());
+        if let Some(summary) = Summary::decode(bytes) {
+            self.has_moved = (summary.feed, summary.first, summary.partitions) != own;
+            self.summary = Some(summary).filter(|_| !self.has_moved);
+            return Ok(());
+        }
+        let (header, positions) = Header::decode(bytes, self.cluster, filter)?;
+        self.has_moved = (header.feed.unwrap_or(feed), header.first, header.count) != own;
+        if self.has_moved {
+            return Ok(());
+        }
+        let known = journal.listeners.frontiers.encoded_as(first, positions);
+        if let Some(frontier) = known.filter(|it| it.partitions() == self.partitions) {
+            self.shared = Some((frontier, header.settled_ms));
+        } else {
+            let positions = Cursor::decode(bytes, self.cluster, filter)?.positions.into_iter();
+            self.lanes = (first..).zip(positions.map(Some).map(Lane::at)).collect_map();
+        }
+        if header.idle_ms(cx.now.unix_ms).is_some_and(|idle_ms| idle_ms < PACE_MS) {
+            self.stage = Stage::Sleeping(next_period(cx.now.mono));
+        }
+        self.stalled_ms = header.stalled_ms;
+        Ok(())
+    }
+
+    fn prefix(&self) -> Prefix {
+        (self.request.filter.bucket, self.request.filter.prefix.clone())
     }
 
     /// The end of the current round.
@@ -159,79 +237,121 @@ impl ChangesOp {
         Deadline::after(self.began, self.timeout_ms)
     }
 
-    fn on_message(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        journal: &mut Journal,
-        Responder { request_index, from }: Responder,
-        message: Envelope,
-    ) -> Next<Self> {
-        if request_index >> 1 != usize::from(self.round) {
-            return Some(self);
+    fn look_again(&mut self) {
+        self.is_woken = true;
+        if let Stage::Sleeping(until) = &mut self.stage {
+            *until = next_period(self.began).min(*until);
         }
-        if let Envelope::Answer { outcomes, .. } = message {
-            for (id, outcome) in outcomes.into_iter().filter(|_| self.sleeps_until.is_none()) {
-                let index = id.0.checked_sub(self.first).map(usize::from);
-                if let Some(lane) = index.and_then(|index| self.lanes.get_mut(index)) {
-                    lane.on_outcome(from, outcome, request_index & RESETS != 0);
-                }
+    }
+
+    fn on_answer(
+        &mut self,
+        by: Responder,
+        outcomes: Vec<(PartitionId, Result<FeedProgress, Refusal>)>,
+    ) {
+        for (id, outcome) in outcomes {
+            if let (Some(lane), Stage::Polling(_)) = (self.lanes.get_mut(&id.0), &self.stage) {
+                lane.on_outcome(by.from, outcome, by.request_index & RESETS != 0);
             }
-        } else {
-            sometimes!("a waiting change feed was woken");
-            self.is_woken = true;
-            self.sleeps_until = self.sleeps_until.map(|_| self.began.plus_ms(PACE_MS));
         }
-        self.advance(cx, journal)
     }
 
     /// Begins, continues or ends a round.
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>, journal: &mut Journal) -> Next<Self> {
         let now = cx.now.mono;
-        if self.sleeps_until.is_some() {
-            if now < self.wake() {
-                return Some(self);
+        match self.stage {
+            Stage::Sleeping(_) | Stage::Asking if now < self.wake() => Some(self),
+            Stage::Sleeping(_) => {
+                (self.stage, self.is_woken, self.began) = (Stage::Asking, false, now);
+                self.round = self.round.wrapping_add(1);
+                let is_new = self.lanes.values().any(|lane| lane.position.is_none());
+                journal.listeners.on_round(cx, is_new);
+                let call = cx.operations.call(self.id, usize::from(self.round) << 1);
+                freshness::want(cx, call, self.question, u64::from(self.timeout_ms / 2));
+                Some(self)
             }
-            (self.sleeps_until, self.is_woken, self.began) = (None, false, now);
-            self.round = self.round.wrapping_add(1);
-            announce(cx, journal, self.lanes.iter().any(|lane| lane.position.is_none()));
+            Stage::Asking => self.reply(cx, journal, Reply::Fault(Fault::TimedOut)),
+            Stage::Polling(_) => {
+                let is_open = !self.deadline().has_passed(now) && self.ask(cx);
+                if is_open { Some(self) } else { self.end_round(cx, journal) }
+            }
         }
-        if !self.deadline().has_passed(now) && self.ask(cx) {
-            return Some(self);
+    }
+
+    /// Moves to the frontier of the round, and gives a lane to each partition that cannot.
+    fn begin_polls(&mut self, cx: &Context<'_>, journal: &mut Journal, required: Arc<Required>) {
+        let new = journal.listeners.frontiers.of(cx.view, &required, self.partitions.clone());
+        let mut settled_ms = u64::MAX;
+        if let Some((old, at_least_ms)) = self.shared.take() {
+            settled_ms = at_least_ms;
+            for number in self.partitions.clone().take_while(|_| !Arc::ptr_eq(&old, &new)) {
+                let is_left = old.position(number).is_some_and(|it| !new.follows(number, it));
+                if is_left && !self.lanes.contains_key(&number) {
+                    self.lanes.insert(number, Lane::at(settled(&old, number, at_least_ms)));
+                }
+            }
         }
-        self.end_round(cx)
+        self.shared = Some((new, settled_ms));
+        self.join_frontier();
+        sometimes!("a change feed went on without a poll", self.lanes.is_empty());
+        let (next_ask, patient_until) = (cx.now.mono, cx.now.mono.plus_ms(STALE_MS));
+        let (retry_at, pause_ms) = (None, PAUSE_MS_MIN);
+        self.stage =
+            Stage::Polling(Polls { required, next_ask, patient_until, retry_at, pause_ms });
+    }
+
+    /// Drops the lanes that have reached the frontier.
+    fn join_frontier(&mut self) {
+        let Some((frontier, settled_ms)) = &mut self.shared else { return };
+        self.lanes.retain(|&number, lane| {
+            let reached = lane.position.as_ref().filter(|it| frontier.follows(number, it));
+            if let Some(Position { bookmark, .. }) = reached {
+                *settled_ms = bookmark.settled_ms.min(*settled_ms);
+            }
+            reached.is_none()
+        });
     }
 
     /// Sends the polls that are due. Returns whether some partition may still be answered.
     fn ask(&mut self, cx: &mut Context<'_>) -> bool {
-        let now = cx.now.mono;
-        let is_late = now >= self.next_ask;
+        let (now, deadline) = (cx.now.mono, self.deadline());
+        let Stage::Polling(state) = &mut self.stage else { unreachable!("the caller matched it") };
+        let is_late = now >= state.next_ask;
+        if state.retry_at.take_if(|at| *at <= now).is_some() {
+            retry_stale(cx, &mut self.lanes, state.pause_ms >= HASTE_MS);
+            state.pause_ms = (2 * state.pause_ms).min(STALE_MS);
+        }
         let has_stalled =
             self.stalled_ms != 0 && cx.now.unix_ms.abs_diff(self.stalled_ms) >= FEED_STALL_MS;
         let wants_keys = self.request.snapshot && self.summary.is_none() || self.has_moved;
-        let mut polls: BTreeMap<(NodeId, bool), Vec<(PartitionId, Start)>> = BTreeMap::new();
+        let mut polls: BTreeMap<(NodeId, bool), Vec<_>> = BTreeMap::new();
         let mut is_open = false;
-        for (number, lane) in (self.first..).zip(&mut self.lanes) {
+        for (&number, lane) in self.lanes.iter_mut().filter(|(_, lane)| lane.progress.is_none()) {
             let id = PartitionId(number);
-            if lane.progress.is_none() && (is_late || !lane.awaits(cx)) {
-                let last = lane.position.as_ref().map(|position| position.bookmark.node);
-                let last =
-                    last.or_else(|| self.summary.as_ref()?.node((number - self.first).into()));
-                let Some(node) = lane.choose(cx, id, last, has_stalled) else {
-                    is_open |= lane.awaits(cx);
-                    continue;
-                };
+            let Some(wanted) = state.required.votes(id).wanted() else { continue };
+            let index = usize::from(number - self.partitions.start);
+            let last = lane.position.as_ref().map(|position| position.bookmark.node);
+            let last = last.or_else(|| self.summary.as_ref()?.node(index));
+            let is_stale = lane.refused_as(Refusal::Stale).next().is_some();
+            let is_patient = is_stale && now < state.patient_until;
+            let may_ask = !is_patient && (is_late || !lane.awaits(cx));
+            if let Some(node) = may_ask.then(|| lane.choose(cx, id, last, has_stalled)).flatten() {
                 let start = match &lane.position {
                     Some(position) if !lane.is_resetting => Start::After(position.clone()),
                     None if !wants_keys => Start::Now,
                     Some(_) | None => Start::Snapshot,
                 };
                 lane.asked.push((node, None));
-                polls.entry((node, lane.is_resetting)).or_default().push((id, start));
+                let poll = polls.entry((node, lane.is_resetting)).or_default();
+                poll.push((id, start, wanted.into_owned()));
+            } else if is_patient || is_stale && lane.position.is_none() {
+                state.retry_at.get_or_insert(now.plus_ms(state.pause_ms));
+                is_open = true;
             }
-            is_open |= lane.progress.is_none();
+            is_open |= lane.awaits(cx);
         }
         if is_late {
-            self.next_ask = Patience::Near.ends(cx);
+            state.next_ask = Patience::Near.ends(cx);
         }
         for ((node, resets), partitions) in polls {
             let index = usize::from(self.round) << 1 | if resets { RESETS } else { 0 };
@@ -239,19 +359,18 @@ impl ChangesOp {
                 call: cx.operations.call(self.id, index),
                 filter: self.request.filter.clone(),
                 limit: share(self.request.limit, partitions.len(), self.lanes.len()),
-                waits: now < self.waits_until,
-                left_ms: self.deadline().left_ms_ceil(now),
+                left_ms: deadline.left_ms_ceil(now),
                 partitions,
             };
-            self.next_ask = self.next_ask.max(Patience::Page(node).ends(cx));
+            state.next_ask = state.next_ask.max(Patience::Page(node).ends(cx));
             cx.send(Seq(0), node, Envelope::Poll(poll).into());
         }
         is_open
     }
 
     /// Replies, or sleeps if there is nothing to say and time to wait.
-    fn end_round(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let unanswered = || self.lanes.iter().filter(|lane| lane.progress.is_none());
+    fn end_round(mut self: Box<Self>, cx: &mut Context<'_>, journal: &mut Journal) -> Next<Self> {
+        let unanswered = || self.lanes.values().filter(|lane| lane.progress.is_none());
         let is_stalled = unanswered().any(Lane::is_behind);
         let is_complete = unanswered().next().is_none();
         let is_placed = unanswered().all(|lane| lane.position.is_some());
@@ -261,44 +380,78 @@ impl ChangesOp {
         } else if self.stalled_ms == 0 {
             self.stalled_ms = cx.now.unix_ms;
         }
-        let missing = (self.first..).zip(&self.lanes).find(|(_, lane)| lane.progress.is_none());
-        let problem = missing.map(|(id, _)| format!("no replica of partition {id} is available"));
+        let fault = self.fault(cx).filter(|_| is_down || !is_placed);
         if let Some(summary) = self.summary.take_if(|_| is_complete) {
             self.resume(&summary);
         }
         let (mut batch, has_more) = if is_placed { self.collect(cx) } else { Default::default() };
         let has_news = has_more || !batch.items.is_empty() || !batch.resets.is_empty();
+        self.join_frontier();
         if !has_news && cx.now.mono < self.waits_until {
-            let pause_ms = if is_complete { RENEWAL_MS } else { REPLICA_TIMEOUT_MS };
-            let pause_ms = if self.is_woken { PACE_MS } else { pause_ms };
-            self.sleeps_until = Some(self.began.plus_ms(pause_ms).max(cx.now.mono.plus_ms(1)));
-            for lane in &mut self.lanes {
-                *lane = Lane { position: lane.position.take(), ..Lane::default() };
-            }
+            let until = match (self.is_woken, is_complete) {
+                (true, _) => next_period(self.began),
+                (false, false) => self.began.plus_ms(REPLICA_TIMEOUT_MS),
+                (false, true) => self.waits_until,
+            };
+            self.stage = Stage::Sleeping(until.max(cx.now.mono.plus_ms(1)));
+            self.lanes.values_mut().for_each(|lane| *lane = Lane::at(lane.position.take()));
             return Some(self);
         }
-        let origin = Origin::Client(self.ticket);
-        if !has_news && (is_down || !is_placed) {
-            return cx.abort(origin, unavailable(1, 0, problem.as_slice()));
+        if let Some(fault) = fault.filter(|_| !has_news) {
+            return self.reply(cx, journal, Reply::Fault(fault));
         }
         batch.is_caught_up = is_complete && !has_more;
-        let cursor = Cursor {
-            first: self.first,
-            positions: self.lanes.into_iter().filter_map(|lane| lane.position).collect(),
-            feed: Some(feed_tag(self.cluster, &self.request.filter)),
-            caught_up_ms: if batch.is_caught_up { cx.now.unix_ms } else { 0 },
-            stalled_ms: self.stalled_ms,
-        };
-        batch.cursor = cursor.encode(self.cluster, &self.request.filter);
+        batch.cursor = self.cursor(if batch.is_caught_up { cx.now.unix_ms } else { 0 });
         // No durability dependency: every shard, this one too, answers only with what is durable.
-        cx.finish(origin, Reply::Changes(Box::new(batch)))
+        self.reply(cx, journal, Reply::Changes(Box::new(batch)))
+    }
+
+    fn reply(&self, cx: &mut Context<'_>, journal: &mut Journal, reply: Reply) -> Next<Self> {
+        journal.listeners.remove(&self.prefix(), cx.operations.call(self.id, 0), cx.now.mono);
+        cx.finish(Origin::Client(self.ticket), reply)
+    }
+
+    /// Why the round has no answer for some partition.
+    fn fault(&self, cx: &Context<'_>) -> Option<Fault> {
+        let Stage::Polling(Polls { required, .. }) = &self.stage else { return None };
+        let (&number, _) = self.lanes.iter().find(|(_, lane)| lane.progress.is_none())?;
+        let id = PartitionId(number);
+        if required.votes(id).quorum.is_some() {
+            return Some(unavailable(
+                1,
+                0,
+                &[format!("no replica of partition {number} is available")],
+            ));
+        }
+        let (reasons, answered, needed) =
+            freshness::shortfall(cx.view, self.question, (required, id));
+        Some(unavailable(needed, answered, &reasons))
+    }
+
+    /// The cursor once every partition has a position.
+    fn cursor(&mut self, caught_up_ms: u64) -> Vec<u8> {
+        let (frontier, settled_ms) = self.shared.as_ref().expect("a round has ended");
+        let (first, count) = (self.partitions.start, self.partitions.len());
+        let (filter, stalled_ms) = (&self.request.filter, self.stalled_ms);
+        let feed = Some(feed_tag(self.cluster, filter));
+        if self.lanes.is_empty() {
+            let settled_ms = *settled_ms;
+            let header = Header { first, count, feed, caught_up_ms, stalled_ms, settled_ms };
+            return header.encode(frontier.encoded(), self.cluster, filter);
+        }
+        let position = |number| match self.lanes.get_mut(&number) {
+            Some(lane) => lane.position.take(),
+            None => settled(frontier, number, *settled_ms),
+        };
+        let positions = self.partitions.clone().filter_map(position).collect();
+        Cursor { first, positions, feed, caught_up_ms, stalled_ms }.encode(self.cluster, filter)
     }
 
     /// Replaces the current position of every partition by the one that a summary stands for.
     fn resume(&mut self, summary: &Summary) {
-        let answers = self.lanes.iter_mut().filter_map(|lane| lane.progress.take());
+        let answers = self.lanes.values_mut().filter_map(|lane| lane.progress.take());
         let current: Vec<Position> = answers.map(|(progress, _)| progress.position).collect();
-        for (lane, (position, is_reset)) in self.lanes.iter_mut().zip(summary.resume(&current)) {
+        for (lane, (position, is_reset)) in self.lanes.values_mut().zip(summary.resume(&current)) {
             lane.progress =
                 Some((FeedProgress { items: Vec::new(), position, has_more: true }, is_reset));
         }
@@ -310,18 +463,16 @@ impl ChangesOp {
         let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
         let (mut batch, mut has_more, mut bytes) = (ChangeBatch::default(), false, 0);
         let is_reset = |lane: &Lane| matches!(lane.progress, Some((_, true)));
-        let has_reset = self.has_moved || self.lanes.iter().any(is_reset);
+        let has_reset = self.has_moved || self.lanes.values().any(is_reset);
         let limit = (self.request.limit as usize).saturating_sub(usize::from(has_reset));
         let mut resets = BTreeSet::new();
         if self.has_moved {
             resets.extend(0..partitions);
         }
-        let (count, first) = (self.lanes.len(), self.first);
-        let start = cx.random.random_range(0..count.max(1) as u64);
-        let start = usize::try_from(start).expect("it is below a length");
-        let (before, after) = self.lanes.split_at_mut(start);
-        let numbers = (first..).take(count).cycle().skip(start);
-        for (number, lane) in numbers.zip(after.iter_mut().chain(before)) {
+        let mut lanes: Vec<_> = self.lanes.iter_mut().collect();
+        let start = cx.random.random_range(0..lanes.len().max(1) as u64);
+        lanes.rotate_left(usize::try_from(start).expect("it is below a length"));
+        for (&number, lane) in lanes {
             let Some((mut progress, is_reset)) = lane.progress.take() else { continue };
             let is_first = batch.items.is_empty() && !has_reset;
             let fits =
@@ -350,66 +501,27 @@ impl ChangesOp {
     }
 }
 
-impl Lane {
-    fn on_outcome(&mut self, from: NodeId, outcome: Result<FeedProgress, Refusal>, is_reset: bool) {
-        if let Ok(progress) = outcome {
-            self.progress.get_or_insert((progress, is_reset));
-        } else if is_reset == self.is_resetting
-            && let Some((_, refusal)) = self.asked.iter_mut().find(|(node, _)| *node == from)
-        {
-            *refusal = outcome.err();
-        }
-    }
-
-    /// Whether the answer of a reachable replica is outstanding.
-    fn awaits(&self, cx: &Context<'_>) -> bool {
-        self.asked.iter().any(|(node, refusal)| refusal.is_none() && cx.view.reaches(*node))
-    }
-
-    fn is_behind(&self) -> bool {
-        self.asked.iter().any(|(_, refusal)| *refusal == Some(Refusal::Behind))
-    }
-
-    /// The next replica to ask, `last` first. When none can continue, it begins a reset; but
-    /// replicas that are only behind get some time to catch up.
-    fn choose(
-        &mut self,
-        cx: &Context<'_>,
-        id: PartitionId,
-        last: Option<NodeTag>,
-        has_stalled: bool,
-    ) -> Option<NodeId> {
-        let is_new = |node: &NodeId| self.asked.iter().all(|(asked, _)| asked != node);
-        if let Some(node) = order::for_feed(cx.view, id, last).into_iter().find(is_new) {
-            return Some(node);
-        }
-        if self.is_resetting || self.awaits(cx) || self.is_behind() && !has_stalled {
-            return None;
-        }
-        let refused = |how: Refusal| {
-            let refusals = self.asked.iter().filter(|(node, _)| cx.view.reaches(*node));
-            refusals
-                .filter(move |(_, refusal)| refusal.as_ref() == Some(&how))
-                .map(|(node, _)| *node)
-        };
-        let node = refused(Refusal::Forgotten).chain(refused(Refusal::Behind)).next()?;
-        self.asked.clear();
-        self.is_resetting = true;
-        Some(node)
-    }
+/// The periods are the same for all consumers of a shard, so they share their rounds.
+fn next_period(after: Mono) -> Mono {
+    Mono((after.0 + 1).next_multiple_of(PACE_MS * 1_000))
 }
 
-/// Makes every node keep a journal, so that any replica can take over a feed.
-fn announce(cx: &mut Context<'_>, journal: &mut Journal, is_new_feed: bool) {
-    let (now, announced) = (cx.now.mono, &mut journal.announced);
-    if !is_new_feed && announced.is_some_and(|at| now < at.plus_ms(RENEWAL_MS)) {
-        return;
+/// A position of a frontier that is settled at least up to a time.
+fn settled(frontier: &Frontier, number: u16, at_least_ms: u64) -> Option<Position> {
+    let mut position = frontier.position(number)?.clone();
+    position.bookmark.settled_ms = position.bookmark.settled_ms.max(at_least_ms);
+    Some(position)
+}
+
+/// Forgets the refusals of stale replicas, so that they are asked again.
+fn retry_stale(cx: &mut Context<'_>, lanes: &mut BTreeMap<u16, Lane>, hastens: bool) {
+    let mut lagging = Vec::new();
+    for (&number, lane) in lanes.iter_mut().filter(|(_, lane)| lane.progress.is_none()) {
+        let stale = lane.asked.extract_if(.., |(_, refusal)| *refusal == Some(Refusal::Stale));
+        lagging.extend(stale.map(|(node, _)| (PartitionId(number), node)));
     }
-    *announced = Some(now);
-    let view = cx.view;
-    let members = view.layout().into_iter().flat_map(|layout| layout.roles.keys());
-    for &node in members.filter(|&&node| view.reaches(node)) {
-        cx.send(Seq(0), node, Envelope::Keep(None).into());
+    if hastens {
+        freshness::hasten(cx, lagging);
     }
 }
 

@@ -43,14 +43,28 @@ pub(super) struct Cursor {
     pub(super) stalled_ms: u64,
 }
 
+/// What precedes the positions of a cursor. [`Cursor`] explains the other fields.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Header {
+    pub(super) first: u16,
+    pub(super) count: usize,
+    pub(super) feed: Option<u64>,
+    pub(super) caught_up_ms: u64,
+    pub(super) stalled_ms: u64,
+    /// Every bookmark is settled at least up to this time, so consumers can share their positions.
+    pub(super) settled_ms: u64,
+}
+
 /// How the clocks are encoded. It is the first byte of a cursor; 2 belongs to summaries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Format {
-    /// Each clock lists its actors. It is only read: consumers may have stored such cursors.
+    /// Each clock lists its actors. Like the next, it is only read: consumers store cursors.
     ListedActors = 1,
     /// Each clock has the number of a list of [`Column`]s.
-    #[default]
     SharedActors = 3,
+    /// The same, with [`Header::settled_ms`].
+    #[default]
+    SharedTime = 4,
 }
 
 /// An entry of a clock without its events.
@@ -64,15 +78,10 @@ struct Column {
 
 impl Cursor {
     pub(super) fn encode(&self, cluster: ClusterId, filter: &KeyFilter) -> Vec<u8> {
-        let mut writer = Writer::default();
-        let count = self.positions.len() as u64;
-        let tag = self.feed.map_or(0, |feed| TAGGED | feed << TIME_BITS);
-        let time = tag | self.caught_up_ms & TIME_MASK;
-        writer.put(&[Format::SharedActors as u64, self.first.into(), count, time, self.stalled_ms]);
-        self.positions.iter().for_each(|position| writer.position(position));
-        let digest = digest(cluster, filter, &writer.out);
-        writer.out.extend(digest);
-        writer.out
+        let Self { first, ref positions, feed, caught_up_ms, stalled_ms } = *self;
+        let count = positions.len();
+        let header = Header { first, count, feed, caught_up_ms, stalled_ms, settled_ms: 0 };
+        header.encode(&encode_positions(positions), cluster, filter)
     }
 
     pub(super) fn decode(
@@ -80,26 +89,64 @@ impl Cursor {
         cluster: ClusterId,
         filter: &KeyFilter,
     ) -> Result<Self, Fault> {
-        let body =
-            bytes.split_last_chunk().filter(|(body, end)| digest(cluster, filter, body) == **end);
-        body.and_then(|_| Self::decode_unverified(bytes)).ok_or_else(|| {
-            let text = "it is damaged, or belongs to another cluster, bucket or prefix; start \
-                        again without a cursor";
-            Fault::BadCursor { text: text.to_owned() }
-        })
+        Header::decode(bytes, cluster, filter)?;
+        Self::decode_unverified(bytes).ok_or_else(bad_cursor)
     }
 
     pub(super) fn decode_unverified(bytes: &[u8]) -> Option<Self> {
         let (rest, _) = bytes.split_last_chunk::<DIGEST_BYTES>()?;
         Reader { rest, ..Reader::default() }.cursor()
     }
+}
+
+impl Header {
+    /// The cursor with these encoded positions.
+    pub(super) fn encode(
+        self,
+        positions: &[u8],
+        cluster: ClusterId,
+        filter: &KeyFilter,
+    ) -> Vec<u8> {
+        let mut writer = Writer::default();
+        let tag = self.feed.map_or(0, |feed| TAGGED | feed << TIME_BITS);
+        writer.put(&[Format::SharedTime as u64, self.first.into(), self.count as u64]);
+        writer.put(&[tag | self.caught_up_ms & TIME_MASK, self.stalled_ms, self.settled_ms]);
+        writer.out.extend_from_slice(positions);
+        let digest = digest(cluster, filter, &writer.out);
+        writer.out.extend(digest);
+        writer.out
+    }
+
+    /// Verifies a cursor, and returns its header and its encoded positions.
+    pub(super) fn decode<'a>(
+        bytes: &'a [u8],
+        cluster: ClusterId,
+        filter: &KeyFilter,
+    ) -> Result<(Self, &'a [u8]), Fault> {
+        let body =
+            bytes.split_last_chunk().filter(|(body, end)| digest(cluster, filter, body) == **end);
+        let mut reader = Reader { rest: body.ok_or_else(bad_cursor)?.0, ..Reader::default() };
+        Ok((reader.header().ok_or_else(bad_cursor)?, reader.rest))
+    }
 
     /// The milliseconds since the consumer caught up, if it has. The value wraps after about a
     /// minute.
-    pub(super) fn idle_ms(&self, unix_ms: u64) -> Option<u64> {
+    pub(super) fn idle_ms(self, unix_ms: u64) -> Option<u64> {
         let then = self.caught_up_ms;
         (then != 0).then(|| (unix_ms & TIME_MASK).abs_diff(then & TIME_MASK))
     }
+}
+
+pub(super) fn encode_positions<'a>(positions: impl IntoIterator<Item = &'a Position>) -> Vec<u8> {
+    let mut writer = Writer::default();
+    positions.into_iter().for_each(|position| writer.position(position));
+    writer.out
+}
+
+fn bad_cursor() -> Fault {
+    let text = "it is damaged, or belongs to another cluster, bucket or prefix; start again \
+                without a cursor";
+    Fault::BadCursor { text: text.to_owned() }
 }
 
 /// Identifies the keys that a request follows, which also depend on the scope of its token.
@@ -214,15 +261,24 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn cursor(mut self) -> Option<Cursor> {
-        let (formats, number) = ([Format::ListedActors, Format::SharedActors], self.number()?);
+    fn header(&mut self) -> Option<Header> {
+        let formats = [Format::ListedActors, Format::SharedActors, Format::SharedTime];
+        let number = self.number()?;
         self.format = formats.into_iter().find(|&format| format as u64 == number)?;
         let first = u16::try_from(self.number()?).ok()?;
-        let count = self.at_most(PARTITIONS_MAX.into())?;
+        let count = usize::try_from(self.at_most(PARTITIONS_MAX.into())?).ok()?;
         let (time, stalled_ms) = (self.number()?, self.number()?);
+        let settled_ms = if self.format == Format::SharedTime { self.number()? } else { 0 };
         let feed = time.checked_sub(TAGGED).map(|tagged| tagged >> TIME_BITS);
-        let caught_up_ms = time & TIME_MASK;
-        let positions = (0..count).map(|_| self.position()).collect::<Option<_>>()?;
+        Some(Header { first, count, feed, caught_up_ms: time & TIME_MASK, stalled_ms, settled_ms })
+    }
+
+    fn cursor(mut self) -> Option<Cursor> {
+        let Header { first, count, feed, caught_up_ms, stalled_ms, settled_ms } = self.header()?;
+        let mut positions: Vec<_> = (0..count).map(|_| self.position()).collect::<Option<_>>()?;
+        for Position { bookmark, .. } in &mut positions {
+            bookmark.settled_ms = bookmark.settled_ms.max(settled_ms);
+        }
         self.rest.is_empty().then_some(Cursor { first, positions, feed, caught_up_ms, stalled_ms })
     }
 
@@ -243,7 +299,7 @@ impl Reader<'_> {
     /// Actors and words must ascend, which keeps the work linear.
     fn clock(&mut self) -> Option<PartitionClock> {
         let (mut clock, mut last) = (PartitionClock::new(), None);
-        let shared = if self.format == Format::SharedActors { Some(self.columns()?) } else { None };
+        let shared = if self.format == Format::ListedActors { None } else { Some(self.columns()?) };
         let count = shared.as_ref().map(|actors| actors.len() as u64).or_else(|| self.number())?;
         let mut shared = shared.into_iter().flatten();
         for _ in 0..count {
@@ -277,7 +333,7 @@ impl Reader<'_> {
         let head = self.number()?;
         let (number, is_retirement) = match self.format {
             Format::ListedActors => (head >> 1, false),
-            Format::SharedActors => (head >> 2, head & 2 != 0),
+            Format::SharedActors | Format::SharedTime => (head >> 2, head & 2 != 0),
         };
         let number = usize::try_from(number).ok()?;
         if number == self.actors.len() {

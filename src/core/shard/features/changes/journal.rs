@@ -9,18 +9,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::watchers::Watchers;
+use super::listeners::Listeners;
+use super::watchers::{Watcher, Watchers};
 use crate::api::changes::KeyFilter;
 use crate::api::{Cause, chunk_owner};
 use crate::bounds::Bound;
-use crate::causality::{Dots, NodeId, Object, PartitionClock};
+use crate::causality::{Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::EXPIRY_CHECK_MS;
 use crate::marks::sometimes;
 use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
-use crate::shard::protocol::changes::Position;
-use crate::shard::protocol::{CallId, PAGE_BUCKET};
+use crate::shard::protocol::PAGE_BUCKET;
+use crate::shard::protocol::changes::{Position, Prefix};
 use crate::shard::replica::Record;
 use crate::time::{Mono, Now};
 
@@ -39,8 +40,8 @@ pub(crate) struct Journal {
     pub(crate) dated_ms: u64,
     /// Replaces the size of the journal, so that the simulator can overflow it.
     pub(crate) bytes_max: Option<usize>,
-    /// When this shard last told every node that somebody watches.
-    pub(super) announced: Option<Mono>,
+    /// The consumers that this shard coordinates.
+    pub(super) listeners: Listeners,
     pub(super) active: Option<Box<Entries>>,
 }
 
@@ -56,7 +57,11 @@ pub(super) struct Entries {
     bytes_max: usize,
     floors: BTreeMap<PartitionId, Floor>,
     expiring: Expiring,
-    pub(super) watchers: Watchers,
+    /// The offset after the last entry without dots.
+    pub(super) dotless: u64,
+    /// The bytes of the entries since all watchers were last woken.
+    unseen_bytes: usize,
+    watchers: Watchers,
     kept_until: Mono,
 }
 
@@ -98,7 +103,7 @@ struct Expiring {
 impl Journal {
     pub(crate) fn new() -> Self {
         let now = Now { mono: Mono(0), unix_ms: 0 };
-        Self { now, dated_ms: 0, bytes_max: None, announced: None, active: None }
+        Self { now, dated_ms: 0, bytes_max: None, listeners: Listeners::default(), active: None }
     }
 
     pub(crate) fn is_active(&self) -> bool {
@@ -137,16 +142,18 @@ impl Journal {
     }
 
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        let entries = self.active.as_ref()?;
+        let Some(entries) = &self.active else { return self.listeners.deadline() };
         // The wait is capped, because the wall clock may jump.
         let expiry = entries.expiring.due.first().map(|(at_ms, _)| {
             self.now.mono.plus_ms(at_ms.saturating_sub(self.now.unix_ms).min(EXPIRY_CHECK_MS))
         });
-        [Some(entries.kept_until), expiry, entries.watchers.deadline()].into_iter().flatten().min()
+        let others = [expiry, entries.watchers.deadline(), self.listeners.deadline()];
+        others.into_iter().flatten().chain([entries.kept_until]).min()
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.active.as_ref().map_or(0, |entries| entries.bytes + entries.expiring.bytes)
+        let bytes = |it: &Entries| it.bytes + it.expiring.bytes + it.watchers.memory_bytes();
+        self.active.as_deref().map_or(0, bytes)
     }
 
     /// Follows a change of the memory budget.
@@ -180,17 +187,26 @@ impl Journal {
             bytes_max: self.bytes_max.unwrap_or(bytes_max),
             floors: clocks.into_iter().map(floor).collect_map(),
             expiring: Expiring::default(),
+            dotless: 0,
+            unseen_bytes: 0,
             watchers: Watchers::default(),
             kept_until: self.now.mono.plus_ms(Bound::JournalKeptMs.get()),
         }));
     }
 
-    /// Returns the requests to wake.
-    pub(super) fn on_timer(&mut self) -> Vec<(NodeId, CallId)> {
+    /// Adds or renews the prefixes of a watcher, and returns the new ones.
+    pub(super) fn watch(&mut self, watcher: Watcher, prefixes: Vec<Prefix>) -> Vec<Prefix> {
+        let Some(entries) = &mut self.active else { return prefixes };
+        let end = entries.end();
+        entries.watchers.add(watcher, prefixes, (end, self.now.mono))
+    }
+
+    /// Returns the prefixes to wake.
+    pub(super) fn on_timer(&mut self) -> BTreeMap<Watcher, Vec<Prefix>> {
         let now = self.now;
         let unread = self.active.take_if(|entries| entries.kept_until <= now.mono);
         sometimes!("a journal of the change feed had no reader left", unread.is_some());
-        let Some(entries) = &mut self.active else { return Vec::new() };
+        let Some(entries) = &mut self.active else { return BTreeMap::new() };
         for _ in 0..EXPIRIES_MAX {
             let Some(change) = entries.expiring.take_due(now.unix_ms) else { break };
             entries.push(change, now.mono);
@@ -222,6 +238,7 @@ impl Entries {
         let nothing = Key { token: Token(0), bucket: PAGE_BUCKET, bytes: Bytes::new(), mark: 0 };
         self.push(Change::new(id, &nothing, Dots::new(), 0), now);
         self.floors.insert(id, Floor { offset: self.end(), ..floor });
+        self.watchers.wakes_all = true;
     }
 
     /// Plans an entry for the moment at which the first value of a key expires.
@@ -235,6 +252,14 @@ impl Entries {
 
     fn push(&mut self, change: Change, now: Mono) {
         self.bytes += change.bytes();
+        self.unseen_bytes += change.bytes();
+        if self.unseen_bytes > self.bytes_max / 2 {
+            // A consumer whose keys never change must move on before its offset is dropped.
+            (self.unseen_bytes, self.watchers.wakes_all) = (0, true);
+        }
+        if change.dots.is_empty() {
+            self.dotless = self.end() + 1;
+        }
         self.queue.push_back(change);
         self.watchers.on_change(now);
         self.drop_excess();
@@ -313,6 +338,10 @@ impl Change {
 
     pub(super) fn matches(&self, filter: &KeyFilter) -> bool {
         filter.matches(self.bucket, &self.name)
+    }
+
+    pub(super) fn name(&self) -> (BucketId, &[u8]) {
+        (self.bucket, &self.name)
     }
 
     pub(super) fn key(&self) -> Key {

@@ -6,14 +6,18 @@
 //! | `summary` | a cursor of bounded length, for the ids of server-sent events |
 //! | `barrier` | whether a cursor has passed the writes of a majority, for backups |
 //! | `journal` | the recent changes of a shard, kept only while somebody watches |
-//! | `watchers` | the waiting requests that a shard wakes |
+//! | `watchers` | the prefixes whose changes a replica pushes to coordinators |
 //! | `replica` | answers for the partitions of one shard |
-//! | `coordinator` | asks one replica of each partition, and waits |
+//! | `frontier` | the position that the consumers of a shard share once they have caught up |
+//! | `listeners` | the waiting requests of a shard, by their prefixes |
+//! | `lane` | which replica a request asks about one partition |
+//! | `coordinator` | asks about the partitions that have changed, and waits |
 //!
 //! Invariants. A position's clock holds only events whose keys the consumer was sent. A replica
 //! continues from a position only if it has every event that the consumer may have seen, so a key
 //! never goes back to an older state unannounced, and only if it can name every change since. If no
 //! replica can, the partition is reset and sent again. Nothing is sent before it is durable.
+//! A replica answers only if it has the writes that the request's level requires (`freshness/`).
 //!
 //! A cursor holds a clock for each partition. Dots mean the same on every replica, so a feed can
 //! resume on any of them. Expiries have no dot: they are found by their offset in the same journal,
@@ -23,7 +27,10 @@
 mod barrier;
 mod coordinator;
 mod cursor;
+mod frontier;
 mod journal;
+mod lane;
+mod listeners;
 mod replica;
 mod summary;
 mod watchers;
@@ -33,15 +40,15 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 
 use crate::causality::NodeId;
-use crate::hash::PartitionId;
 use crate::shard::calls::Context;
-use crate::shard::protocol::changes::{ChangesMessage, Envelope, Poll, Start};
+use crate::shard::protocol::changes::{ChangesMessage, Envelope, Poll};
 use crate::shard::protocol::{Seq, ShardId};
 use crate::shard::replication::anti_entropy::AntiEntropy;
 pub use barrier::FeedBarrier;
 pub(crate) use coordinator::{ChangesOp, end_waits};
 pub(crate) use journal::Journal;
 use replica::PollOp;
+pub(crate) use replica::journal_end;
 pub use summary::{resetting_cursor, summarize_cursor};
 
 /// Handles a message that answers no call.
@@ -60,30 +67,43 @@ pub(crate) fn on_message(
         Envelope::Part(asker, poll) if cx.view.is_me(from) => {
             PollOp::begin(cx, journal, asker, poll);
         }
-        Envelope::Keep(None) => {
+        Envelope::Watch(watcher, prefixes) => {
             for shard in (0..cx.partitions.shards()).map(ShardId) {
-                cx.send_local(Seq(0), Envelope::Keep(Some(shard)).into());
+                let watched = Envelope::Watched(shard, (from, watcher), prefixes.clone());
+                cx.send_local(Seq(0), watched.into());
             }
         }
-        Envelope::Keep(Some(_)) => keep_journal(cx, journal),
+        Envelope::Watched(_, watcher, prefixes) if cx.view.is_me(from) => {
+            keep_journal(cx, journal);
+            let new = journal.watch(watcher, prefixes);
+            if !new.is_empty() {
+                // Their keys may have changed before this message arrived.
+                cx.send(Seq(0), watcher.0, Envelope::Wake(watcher.1, new).into());
+            }
+        }
+        Envelope::Wake(_, prefixes) => journal.listeners.wake(cx, &prefixes),
         Envelope::Repair(id, clock) => anti_entropy.push_recent(cx, (id, from), &clock),
-        Envelope::Part(..) | Envelope::Answer { .. } | Envelope::Wake { .. } => {}
+        Envelope::Part(..)
+        | Envelope::Watched(..)
+        | Envelope::Answer { .. }
+        | Envelope::Woken { .. } => {}
     }
 }
 
 /// Notes the keys that have expired, and wakes the requests that wait for what has changed.
 pub(crate) fn on_timer(cx: &mut Context<'_>, journal: &mut Journal) {
-    for (node, call) in journal.on_timer() {
-        cx.send(Seq(0), node, Envelope::Wake { call }.into());
+    for ((node, shard), prefixes) in journal.on_timer() {
+        cx.send(Seq(0), node, Envelope::Wake(shard, prefixes).into());
     }
+    journal.listeners.on_timer(cx);
 }
 
 /// Gives each shard its partitions of a poll. Only a node knows how many shards it has.
 fn divide(cx: &mut Context<'_>, asker: NodeId, mut poll: Poll) {
     let total = poll.partitions.len();
-    let mut parts: BTreeMap<u16, Vec<(PartitionId, Start)>> = BTreeMap::new();
-    for (id, start) in std::mem::take(&mut poll.partitions) {
-        parts.entry(cx.partitions.shard_of(id)).or_default().push((id, start));
+    let mut parts: BTreeMap<u16, Vec<_>> = BTreeMap::new();
+    for part in std::mem::take(&mut poll.partitions) {
+        parts.entry(cx.partitions.shard_of(part.0)).or_default().push(part);
     }
     for partitions in parts.into_values() {
         let limit = share(poll.limit, partitions.len(), total);

@@ -21,6 +21,7 @@ use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::changes::{
     Bookmark, Envelope, FeedProgress, Poll, Position, Refusal, Start,
 };
+use crate::shard::protocol::freshness::JournalEnd;
 use crate::shard::protocol::{Message, PageOf, ReadAnswer, Seq};
 use crate::shard::replica::{Duty, Lookup, Partition};
 use crate::shard::replication::expiry;
@@ -126,14 +127,10 @@ impl PollOp {
         let Some((me, entries)) = cx.view.me().zip(journal.active.as_deref_mut()) else {
             return;
         };
-        // Every value that expired before this time has been purged, and so is in the journal.
-        let purged_ms = expiry::earliest_purge_ms(cx);
-        let settled_ms = purged_ms.saturating_sub(Bound::ExpiredKeptMs.get() + PURGE_DELAY_MS);
-        let (offset, settled_ms) = (entries.end(), settled_ms.min(cx.now.unix_ms));
-        let end = Bookmark { node: me.tag(), journal: entries.id, offset, settled_ms };
+        let end @ Bookmark { offset, .. } = end_of(cx, me, entries);
         let (mut served, mut declined) = (BTreeMap::new(), Vec::new());
-        for (id, start) in std::mem::take(&mut poll.partitions) {
-            match Served::admit(cx, entries, end, id, start) {
+        for (id, start, wanted) in std::mem::take(&mut poll.partitions) {
+            match Served::admit(cx, entries, end, id, (start, &wanted)) {
                 Ok(partition) => drop(served.insert(id, partition)),
                 Err(refusal) => declined.push((id, Err(refusal))),
             }
@@ -348,16 +345,7 @@ impl PollOp {
             let has_more = has_more || position.scan.is_some();
             outcomes.push((id, Ok(FeedProgress { items, position, has_more })));
         }
-        let Poll { call, filter, waits, .. } = self.poll;
-        if let Some(journal) = journal.active.as_deref_mut()
-            && waits
-            && self.bytes == 0
-        {
-            journal.watchers.add((self.asker, call), filter, self.end.offset, cx.now.mono);
-            if journal.end() > self.end.offset {
-                journal.watchers.on_change(cx.now.mono);
-            }
-        }
+        let call = self.poll.call;
         cx.send(depends_on, self.asker, Envelope::Answer { call, outcomes }.into());
     }
 }
@@ -368,7 +356,7 @@ impl Served {
         journal: &mut Entries,
         end: Bookmark,
         id: PartitionId,
-        start: Start,
+        (start, wanted): (Start, &PartitionClock),
     ) -> Result<Self, Refusal> {
         let owned = cx
             .partitions
@@ -387,6 +375,10 @@ impl Served {
         if !clock.includes(position.required()) {
             sometimes!("a replica was behind a cursor of the change feed");
             return Err(Refusal::Behind);
+        }
+        if !clock.includes(wanted) {
+            sometimes!("a replica lacked writes that a change feed had to report");
+            return Err(Refusal::Stale);
         }
         let held = journal.offset_of(id, &position);
         let offset = held.or_else(|| journal.take_over(id, &position)).ok_or(Refusal::Forgotten)?;
@@ -424,6 +416,21 @@ impl Served {
         position.bookmark = Bookmark { offset: cut.max(offset), settled_ms, ..end };
         position
     }
+}
+
+/// How far the journal reaches, unless consumers should poll to find out whether it is of use.
+pub(crate) fn journal_end(cx: &Context<'_>, journal: &Journal) -> Option<JournalEnd> {
+    let is_sound = cx.reason_to_avoid(Duty::ServeFeed).is_none() && cx.may(Duty::StoreValues);
+    let (me, entries) = cx.view.me().zip(journal.active.as_deref()).filter(|_| is_sound)?;
+    Some(JournalEnd { bookmark: end_of(cx, me, entries), dotless: entries.dotless })
+}
+
+fn end_of(cx: &Context<'_>, me: NodeId, entries: &Entries) -> Bookmark {
+    // Every value that expired before this time has been purged, and so is in the journal.
+    let purged_ms = expiry::earliest_purge_ms(cx);
+    let settled_ms = purged_ms.saturating_sub(Bound::ExpiredKeptMs.get() + PURGE_DELAY_MS);
+    let (offset, settled_ms) = (entries.end(), settled_ms.min(cx.now.unix_ms));
+    Bookmark { node: me.tag(), journal: entries.id, offset, settled_ms }
 }
 
 /// Whether another replica should serve the feed, because this one's disk hangs or it had no room

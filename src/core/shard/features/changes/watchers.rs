@@ -1,51 +1,83 @@
-//! The requests that wait for a change in one shard.
+//! The prefixes whose changes a shard pushes to the shards on which consumers wait.
 //!
-//! A watcher is woken once and then forgotten. It is soft state: its coordinator asks again every
-//! [`RENEWAL_MS`], so one that is lost or refused only delays its consumer. Writes do not look at
-//! watchers; a timer matches them against the new entries of the journal.
+//! They are soft state, which each watcher renews every [`RENEWAL_MS`]. Every replica pushes, so
+//! one lost message delays nobody. Writes do not look at the prefixes; a timer matches them against
+//! the new entries of the journal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Included, Unbounded};
+
+use bytes::Bytes;
 
 use super::journal::Entries;
-use crate::api::changes::KeyFilter;
 use crate::causality::NodeId;
-use crate::shard::protocol::CallId;
+use crate::hash::BucketId;
+use crate::shard::protocol::ShardId;
+use crate::shard::protocol::changes::Prefix;
 use crate::time::Mono;
 
-/// How often a waiting request asks again without having been woken, in milliseconds.
+/// How often a shard repeats its prefixes, in milliseconds.
 pub(super) const RENEWAL_MS: u64 = 1_000;
-/// How long after a change the watchers are matched, in milliseconds.
-const DELAY_MS: u64 = 2;
-/// Most watchers of a shard.
-const WATCHERS_MAX: usize = 4_096;
-/// Most comparisons in one timer event. Beyond them, watchers are woken to look for themselves.
-const COMPARISONS_MAX: u64 = 65_536;
+/// How long after a change the prefixes are matched, in milliseconds.
+const DELAY_MS: u64 = 1;
+/// The least time between two pushes, in milliseconds.
+const PACE_MS: u64 = 25;
+/// The memory of the prefixes of one shard. A further one is woken at each renewal instead.
+const BYTES_MAX: usize = 4 * 1024 * 1024;
+/// What a watched prefix takes besides its bytes.
+const OVERHEAD_BYTES: usize = 128;
+
+/// A shard on which consumers wait.
+pub(super) type Watcher = (NodeId, ShardId);
+
+/// For each prefix of a bucket, its watchers with the ends of their leases.
+type Prefixes = BTreeMap<Bytes, Vec<(Watcher, Mono)>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
-    waiting: BTreeMap<(NodeId, CallId), Watcher>,
-    due: Option<Mono>,
-}
-
-#[derive(Debug)]
-struct Watcher {
-    filter: KeyFilter,
-    /// The first entry that the watcher has not been matched against.
+    buckets: BTreeMap<BucketId, Prefixes>,
+    bytes: usize,
+    /// The first entry that has not been matched.
     offset: u64,
-    until: Mono,
+    /// Whether all consumers must look for themselves, whatever has changed.
+    pub(super) wakes_all: bool,
+    due: Option<Mono>,
+    next_push: Mono,
+    next_sweep: Mono,
 }
 
 impl Watchers {
-    pub(super) fn add(&mut self, to: (NodeId, CallId), filter: KeyFilter, offset: u64, now: Mono) {
-        self.waiting.retain(|_, watcher| watcher.until > now);
-        if self.waiting.len() < WATCHERS_MAX {
-            self.waiting.insert(to, Watcher { filter, offset, until: now.plus_ms(2 * RENEWAL_MS) });
+    /// Adds or renews prefixes while the journal ends at `end`, and returns the new ones.
+    pub(super) fn add(
+        &mut self,
+        watcher: Watcher,
+        mut prefixes: Vec<Prefix>,
+        (end, now): (u64, Mono),
+    ) -> Vec<Prefix> {
+        self.sweep(now);
+        if self.buckets.is_empty() {
+            (self.offset, self.wakes_all) = (end, false);
         }
+        let until = now.plus_ms(3 * RENEWAL_MS);
+        prefixes.retain(|(bucket, prefix)| {
+            let known = self.buckets.get_mut(bucket).and_then(|all| all.get_mut(prefix));
+            if let Some(lease) = known.into_iter().flatten().find(|(own, _)| *own == watcher) {
+                lease.1 = until;
+                return false;
+            }
+            if self.bytes < BYTES_MAX {
+                self.bytes += OVERHEAD_BYTES + prefix.len();
+                let all = self.buckets.entry(*bucket).or_default();
+                all.entry(Bytes::copy_from_slice(prefix)).or_default().push((watcher, until));
+            }
+            true
+        });
+        prefixes
     }
 
     pub(super) fn on_change(&mut self, now: Mono) {
-        if self.due.is_none() && !self.waiting.is_empty() {
-            self.due = Some(now.plus_ms(DELAY_MS));
+        if self.due.is_none() && !self.buckets.is_empty() {
+            self.due = Some(now.plus_ms(DELAY_MS).max(self.next_push));
         }
     }
 
@@ -53,20 +85,90 @@ impl Watchers {
         self.due
     }
 
-    /// Removes and returns the watchers whose keys may have changed.
-    pub(super) fn take_woken(&mut self, entries: &Entries, now: Mono) -> Vec<(NodeId, CallId)> {
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The prefixes whose keys may have changed since the last call, by watcher.
+    pub(super) fn take_woken(
+        &mut self,
+        entries: &Entries,
+        now: Mono,
+    ) -> BTreeMap<Watcher, Vec<Prefix>> {
+        let mut woken: BTreeMap<Watcher, Vec<Prefix>> = BTreeMap::new();
         if self.due.take_if(|due| *due <= now).is_none() {
-            return Vec::new();
+            return woken;
         }
-        self.waiting.retain(|_, watcher| watcher.until > now);
-        let mut comparisons = 0;
-        let is_woken = |_: &_, watcher: &mut Watcher| {
-            let offset = std::mem::replace(&mut watcher.offset, entries.end());
-            comparisons += entries.end().saturating_sub(offset);
-            comparisons > COMPARISONS_MAX
-                || offset < entries.first()
-                || entries.since(offset).any(|(_, change)| change.matches(&watcher.filter))
-        };
-        self.waiting.extract_if(.., is_woken).map(|(to, _)| to).collect()
+        self.sweep(now);
+        let offset = std::mem::replace(&mut self.offset, entries.end());
+        let mut changed: BTreeSet<(BucketId, &Bytes)> = BTreeSet::new();
+        if std::mem::take(&mut self.wakes_all) || offset < entries.first() {
+            for (&bucket, all) in &self.buckets {
+                changed.extend(all.keys().map(|prefix| (bucket, prefix)));
+            }
+        }
+        for (bucket, name) in entries.since(offset).map(|(_, change)| change.name()) {
+            let all = self.buckets.get(&bucket).into_iter();
+            changed.extend(all.flat_map(|all| prefixes_of(all, name)).map(|it| (bucket, it)));
+        }
+        for (bucket, prefix) in changed {
+            self.next_push = now.plus_ms(PACE_MS);
+            for (watcher, _) in &self.buckets[&bucket][prefix] {
+                woken.entry(*watcher).or_default().push((bucket, prefix.clone()));
+            }
+        }
+        woken
+    }
+
+    /// Drops the leases that have ended, at most once for each renewal.
+    fn sweep(&mut self, now: Mono) {
+        if now < self.next_sweep {
+            return;
+        }
+        (self.next_sweep, self.bytes) = (now.plus_ms(RENEWAL_MS), 0);
+        self.buckets.retain(|_, all| {
+            all.retain(|prefix, leases| {
+                leases.retain(|(_, until)| *until > now);
+                self.bytes += leases.len() * (OVERHEAD_BYTES + prefix.len());
+                !leases.is_empty()
+            });
+            !all.is_empty()
+        });
+    }
+}
+
+/// The watched prefixes of a name. Each step shortens the name to what it shares with the nearest
+/// prefix before it, so unrelated prefixes cost nothing.
+fn prefixes_of<'a>(all: &'a Prefixes, name: &[u8]) -> impl Iterator<Item = &'a Bytes> {
+    let mut rest = Some(name);
+    std::iter::from_fn(move || {
+        loop {
+            let name = rest?;
+            let (prefix, _) = all.range::<[u8], _>((Unbounded, Included(name))).next_back()?;
+            let shared = prefix.iter().zip(name).take_while(|(one, other)| one == other).count();
+            if shared == prefix.len() {
+                rest = shared.checked_sub(1).map(|length| &name[..length]);
+                return Some(prefix);
+            }
+            rest = Some(&name[..shared]);
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exactly_the_prefixes_of_a_name_are_found() {
+        let words = ["", "a", "aa", "aab", "ab", "abb", "b", "ba", "bab"];
+        for chosen in 0..1_u32 << words.len() {
+            let prefixes = (0..).zip(words).filter(|(bit, _)| chosen >> bit & 1 == 1);
+            let all: Prefixes = prefixes.map(|(_, word)| (word.into(), Vec::new())).collect();
+            for name in words.map(str::as_bytes) {
+                let expected = all.keys().rev().filter(|prefix| name.starts_with(prefix));
+                assert!(prefixes_of(&all, name).eq(expected), "{all:?}");
+            }
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The coordinator of a search. It runs the steps that its request needs, in this order:
 //!
-//! 1. For a fresh search, learn which writes must be seen (`freshness`).
+//! 1. Learn which writes must be seen (`freshness/`), unless the client accepts a stale answer.
 //! 2. Ask a cover of the ring (`cover`) which names in the search are fields, and make the plan.
 //! 3. Read the key whose value is the subject, and have this node embed the subject. Without step
 //!    2 this comes first, so that a missing model is reported at once.
@@ -12,9 +12,9 @@
 
 use std::collections::BTreeSet;
 
-use super::cover::{Cover, Timing};
-use super::freshness::Freshness;
+use super::cover::{Cover, Timing, incomplete};
 use super::hits::{Checker, Order};
+use super::shown::merged;
 use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
 use crate::api::deadline::Deadline;
@@ -24,26 +24,29 @@ use crate::api::search::{
 use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::{Entry, NodeId, SessionPart};
 use crate::cluster::Layout;
-use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
-use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX};
+use crate::hash::{BucketId, DEFAULT_BUCKET, Key, PartitionId};
+use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX, INDEXED_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::search::analyzer::{truncated, words};
 use crate::search::fields::Record;
 use crate::search::plan::{Plan, field_names};
 use crate::search::protocol::{
-    Candidate, Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
+    Candidate, Describe, Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope,
+    Statistics, Task,
 };
 use crate::search::selection::Details;
 use crate::shard::calls::{
     Context, Event, Next, Operation, OperationId, Patience, Responder, log_requests,
 };
 use crate::shard::features::admin::buckets::DefineOp;
+use crate::shard::features::freshness;
+use crate::shard::protocol::freshness::{Envelope as Freshness, Question, Required};
 use crate::shard::protocol::search::Envelope;
-use crate::shard::protocol::{Message, Origin, Seq, Ticket, overloaded};
+use crate::shard::protocol::{Message, Origin, Seq, Ticket, byte, overloaded};
 use crate::shard::replication::convergent::chunks::reading;
 use crate::shard::replication::read;
-use crate::shard::view::{Demand, Path, ShardView};
+use crate::shard::view::{Demand, Path, Quorum, ShardView};
 use crate::time::Mono;
 
 /// Hybrid ranking scales the scores of at least this many candidates of each kind.
@@ -65,11 +68,13 @@ pub(crate) struct SearchOp {
     /// The names that have yet to be looked up as fields.
     names: BTreeSet<String>,
     plan: Plan,
-    /// Whether the cover has yet to learn which writes must be seen.
-    needs_clocks: bool,
+    /// Until the cover knows which writes must be seen.
+    question: Option<Question>,
+    /// Why the answer lacks some values, which the client has allowed.
+    gaps: BTreeSet<String>,
     timing: Timing,
     unix_ms: u64,
-    /// The index of the last request that was sent. All requests for clocks share index 0.
+    /// The index of the last request that was sent. The one for the clocks has index 0.
     last_index: usize,
     /// The indexes of the reads that ask a leader for paged collections.
     second_reads: BTreeSet<usize>,
@@ -86,7 +91,8 @@ pub(crate) struct SearchOp {
 enum SearchPhase {
     /// Waits for the answer to the last request, which went to this node.
     Local,
-    Clocks(Freshness),
+    /// Waits to learn which writes must be seen.
+    Clocks(Question),
     /// Waits for a cover of the ring to do a task.
     Scatter(Task, Box<Findings>),
     /// Waits for the reads of candidates.
@@ -99,15 +105,22 @@ impl Operation for SearchOp {
 
     fn wake(&self) -> Mono {
         let due = match &self.phase {
-            SearchPhase::Clocks(freshness) => Some(freshness.wake()),
             SearchPhase::Scatter(..) => self.cover.wake(),
-            SearchPhase::Local | SearchPhase::Check | SearchPhase::Done(_) => None,
+            SearchPhase::Local
+            | SearchPhase::Clocks(_)
+            | SearchPhase::Check
+            | SearchPhase::Done(_) => None,
         };
         self.timing.deadline.wake(due)
     }
 
-    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
+            Event::Answer(_, Message::Freshness(message)) => {
+                let Freshness::Known(_, required) = message.0 else { return Some(self) };
+                let result = self.on_clocks(cx.view, &required);
+                self.proceed(cx, result)
+            }
             Event::Answer(by, Message::Search(message)) => {
                 let Envelope::Answer { answer, .. } = message.0 else {
                     unreachable!("only answers are routed by operations");
@@ -130,19 +143,20 @@ impl SearchOp {
         request: Request,
     ) -> Result<(), Fault> {
         let demand = Demand::of_read(&request);
+        let question = request.op.bucket().map(|it| freshness::question(&request, it, false));
         let Op::Search(search) = request.op else { unreachable!("the caller matched a search") };
         if let Goal::Define(definition) = search.goal {
             return DefineOp::start(cx, ticket, definition, request.left_ms);
         }
         let layout = cx.view.require_layout()?;
         let (settings, partitions) = (settings_for(layout, &search)?, layout.partitions);
+        Quorum::checked(cx.view, demand, cx.view.replicas(PartitionId(0)))?;
         let mut plan = Plan::default();
         plan.selection.choice = layout.field_choice(search.bucket);
         let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
         let timing = Timing {
             deadline: Deadline::after(now, timeout_ms),
             reply_timeout_ms: Patience::Search { timeout_ms }.ms(cx),
-            resend_ms: Patience::SearchClocks { timeout_ms }.ms(cx),
             partial_from: search.allow_partial.then(|| now.plus_ms(timeout_ms / 2)),
         };
         let mut cover = Cover::new(partitions, timing, demand);
@@ -161,7 +175,8 @@ impl SearchOp {
             read: Request { op: Op::Count { bucket: search.bucket }, context: false, ..request },
             checker: Checker::new(search.limit, excluded),
             names: field_names(&search, &plan.selection.choice),
-            needs_clocks: search.fresh,
+            question: question.filter(|&it| search.fresh && !freshness::is_waived(cx.view, it)),
+            gaps: BTreeSet::new(),
             search: *search,
             settings,
             plan,
@@ -178,7 +193,7 @@ impl SearchOp {
         if operation.names.is_empty() {
             operation.start(cx, Details::default())?;
         } else {
-            operation.begin_rounds(cx.view)?;
+            operation.begin_rounds(cx);
         }
         cx.start(id, operation, Self::advance);
         Ok(())
@@ -194,16 +209,13 @@ impl SearchOp {
         let mut result = Ok(());
         self.cover.time_answer(cx, by);
         match (&mut self.phase, answer) {
-            (SearchPhase::Clocks(freshness), IndexAnswer::Clocks(clocks)) => {
-                freshness.on_answer(by.from, clocks);
-            }
             (SearchPhase::Scatter(_, sum), IndexAnswer::Read { refused, findings }) => {
                 if self.cover.on_answer(by, &refused) {
                     sum.add(*findings);
                 }
             }
             (SearchPhase::Local, IndexAnswer::Embedded(embedding)) if is_awaited => {
-                result = self.on_embedded(cx.view, embedding);
+                result = self.on_embedded(cx, embedding);
             }
             (SearchPhase::Local, IndexAnswer::Described(descriptions)) if is_awaited => {
                 self.checker.on_described(descriptions);
@@ -231,7 +243,7 @@ impl SearchOp {
             if cx.view.is_convergent(self.search.bucket) {
                 read.siblings.truncate(1);
             }
-            Ok(read.siblings)
+            Ok(merged(read.siblings, read.merge))
         } else if let Reply::Fault(fault) = reply {
             Err(fault)
         } else {
@@ -265,9 +277,9 @@ impl SearchOp {
             (Err(fault), _) => Reply::Fault(fault),
             (Ok(()), SearchPhase::Done(results)) => {
                 let results = std::mem::replace(results, Results::NoKey);
-                let (missing, warnings) =
-                    (self.cover.missing(), std::mem::take(&mut self.plan.warnings));
-                Reply::Searched(Box::new(Searched { results, missing, warnings }))
+                let (missing, has_gaps) = (self.cover.missing(), !self.gaps.is_empty());
+                let warnings = self.plan.warnings.drain(..).chain(self.gaps).collect();
+                Reply::Searched(Box::new(Searched { results, missing, has_gaps, warnings }))
             }
             (Ok(()), _) => return Some(self),
         };
@@ -282,26 +294,15 @@ impl SearchOp {
             match &mut self.phase {
                 SearchPhase::Done(_) => return Ok(()),
                 _ if self.last_index > REQUESTS_MAX => return Err(overloaded("search retries")),
-                SearchPhase::Clocks(freshness) if is_late => return Err(freshness.fault(cx.view)),
                 SearchPhase::Scatter(..) if is_late && !self.cover.is_complete() => {
                     return Err(self.cover.fault(cx.view));
                 }
-                SearchPhase::Local | SearchPhase::Check if is_late => return Err(Fault::TimedOut),
-                SearchPhase::Local => return Ok(()),
+                SearchPhase::Local | SearchPhase::Clocks(_) | SearchPhase::Check if is_late => {
+                    return Err(Fault::TimedOut);
+                }
+                SearchPhase::Local | SearchPhase::Clocks(_) => return Ok(()),
                 SearchPhase::Check if self.checker.is_reading() => return Ok(()),
                 SearchPhase::Check => self.check(cx)?,
-                SearchPhase::Clocks(freshness) => {
-                    let Some(nodes) =
-                        freshness.advance(cx.view, now, self.timing, &mut self.cover)?
-                    else {
-                        self.scatter(self.first_task());
-                        continue;
-                    };
-                    for node in nodes {
-                        self.ask(cx, 0, node, IndexRequest::Clocks);
-                    }
-                    return Ok(());
-                }
                 SearchPhase::Scatter(..) => {
                     self.assign(cx)?;
                     if !self.cover.is_complete() {
@@ -318,6 +319,9 @@ impl SearchOp {
         let settings = (self.settings.language, self.plan.selection.choice.clone());
         let plan = Plan::new(&self.search, settings, found);
         self.plan = plan.map_err(|text| Fault::BadRequest { text })?;
+        if let Some(gap) = self.plan.gap.take() {
+            self.accept(gap)?;
+        }
         if let Some(text) = self.plan.question.take() {
             self.embed(cx, &text);
         } else if let Some(key) = self.search.goal.subject_key().cloned() {
@@ -327,7 +331,7 @@ impl SearchOp {
         } else if self.search.goal == Goal::Rebuild {
             self.ask_here(cx, IndexRequest::Rebuild);
         } else {
-            return self.begin_rounds(cx.view);
+            self.begin_rounds(cx);
         }
         Ok(())
     }
@@ -368,11 +372,11 @@ impl SearchOp {
 
     fn on_embedded(
         &mut self,
-        view: &ShardView,
+        cx: &mut Context<'_>,
         embedding: Result<Embedding, String>,
     ) -> Result<(), Fault> {
         let embedding = embedding.map_err(|instead| {
-            let node = view.me().map(|me| view.name(me)).unwrap_or_default();
+            let node = cx.view.own_name();
             Fault::NotSupported { what: format!("search by meaning on {node}"), instead }
         })?;
         if matches!(self.search.goal, Goal::Embedding(_)) {
@@ -380,16 +384,43 @@ impl SearchOp {
             return Ok(());
         }
         self.embedding = Some(embedding);
-        self.begin_rounds(view)
+        self.begin_rounds(cx);
+        Ok(())
     }
 
-    fn begin_rounds(&mut self, view: &ShardView) -> Result<(), Fault> {
-        if std::mem::take(&mut self.needs_clocks) {
-            self.phase = SearchPhase::Clocks(Freshness::new(view, &self.cover, &self.read)?);
-        } else {
-            self.scatter(self.first_task());
+    fn begin_rounds(&mut self, cx: &mut Context<'_>) {
+        let Some(question) = self.question.take() else { return self.scatter(self.first_task()) };
+        // The rest of the time is for a partial answer, or for an error that names the cause.
+        let left_ms = u64::from(self.timing.deadline.left_ms(cx.now.mono));
+        let wait_ms = if self.search.allow_partial { left_ms / 2 } else { left_ms - left_ms / 8 };
+        freshness::want(cx, cx.operations.call(self.id, 0), question, wait_ms);
+        self.phase = SearchPhase::Clocks(question);
+    }
+
+    fn on_clocks(&mut self, view: &ShardView, required: &Required) -> Result<(), Fault> {
+        let SearchPhase::Clocks(question) = self.phase else { return Ok(()) };
+        let mut unknown = self.cover.ids().filter(|&id| required.votes(id).quorum.is_none());
+        if let Some(first) = unknown.next().filter(|_| !self.search.allow_partial) {
+            let (reasons, answered, needed) =
+                freshness::shortfall(view, question, (required, first));
+            return Err(incomplete(1 + unknown.count(), &reasons, byte(answered), byte(needed)));
         }
+        self.cover.ids().for_each(|id| self.cover.require_votes(id, required.votes(id)));
+        self.scatter(self.first_task());
         Ok(())
+    }
+
+    /// Goes on although the indexes lack part of some values, if the client has allowed that.
+    fn accept(&mut self, gap: String) -> Result<(), Fault> {
+        if self.search.allow_partial {
+            self.gaps.insert(gap);
+            return Ok(());
+        }
+        let instead = format!(
+            "{gap}; leave such keys out with `peerage bucket set --search-prefixes`, or set \
+             allow_partial"
+        );
+        Err(Fault::NotSupported { what: "a complete search of this bucket".to_owned(), instead })
     }
 
     fn first_task(&self) -> Task {
@@ -446,6 +477,7 @@ impl SearchOp {
         let is_fresh = self.search.fresh || self.read.session.is_some();
         let (bucket, settings, unix_ms) = (self.search.bucket, self.settings, self.unix_ms);
         self.cover.excuse_busy(cx);
+        freshness::hasten(cx, std::mem::take(&mut self.cover.lagging));
         for assignment in self.cover.assign(cx.view, cx.now.mono, &mut self.last_index)? {
             let (partitions, prefixes) = (assignment.partitions, self.search.prefixes.clone());
             let selection = self.plan.selection.clone();
@@ -454,6 +486,7 @@ impl SearchOp {
                 task: task.clone(),
                 fresh: is_fresh && assignment.is_new,
                 wanted: assignment.wanted,
+                needs_vectors: !self.cover.takes_unembedded,
             };
             let request = IndexRequest::Read(Box::new(read));
             self.ask(cx, assignment.request_index, assignment.node, request);
@@ -468,6 +501,16 @@ impl SearchOp {
         else {
             unreachable!("a round is under way");
         };
+        if let Some(key) = &findings.cut {
+            let key = String::from_utf8_lossy(key);
+            self.accept(format!(
+                "the collection {key:?} has more than {INDEXED_BYTES_MAX} bytes of text or cannot \
+                 be read, so only part of it is indexed"
+            ))?;
+        }
+        if findings.unembedded > 0 {
+            self.gaps.insert("some values have no vector yet".to_owned());
+        }
         match task {
             Task::Fields(_) => {
                 sometimes!("a search looked up its fields");
@@ -499,8 +542,9 @@ impl SearchOp {
         let candidates = self.checker.to_describe();
         if !candidates.is_empty() {
             let (query, language) = (self.plan.query.clone(), self.settings.language);
-            let selection = Box::new(self.plan.selection.clone());
-            self.ask_here(cx, IndexRequest::Describe { query, language, candidates, selection });
+            let selection = self.plan.selection.clone();
+            let request = Describe { query, language, candidates, selection };
+            self.ask_here(cx, IndexRequest::Describe(Box::new(request)));
             return Ok(());
         }
         let reads = self.checker.next_reads(&mut self.last_index);

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
 use crate::api::Fault;
 use crate::api::deadline::Deadline;
 use crate::causality::{NodeId, PartitionClock};
@@ -15,11 +17,12 @@ use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
 use crate::search::protocol::{Clocks, Refusal};
 use crate::shard::calls::{Context, Responder, Work, order};
+use crate::shard::protocol::freshness::Votes;
 use crate::shard::view::{Demand, Quorum, ShardView};
 use crate::time::Mono;
 
 /// The first pause before replicas that refused are asked again, in milliseconds. It doubles.
-const PAUSE_MS_MIN: u64 = 10;
+const PAUSE_MS_MIN: u64 = 5;
 const PAUSE_MS_MAX: u64 = 320;
 
 /// The time limits of a search.
@@ -28,8 +31,6 @@ pub(super) struct Timing {
     pub(super) deadline: Deadline,
     /// How long a node may be silent before another one is asked, in milliseconds.
     pub(super) reply_timeout_ms: u64,
-    /// The pause before nodes that have not reported their clocks are asked again.
-    pub(super) resend_ms: u64,
     /// From when on an incomplete answer is better than waiting; `None` = the client wants none.
     pub(super) partial_from: Option<Mono>,
 }
@@ -48,6 +49,10 @@ pub(super) struct Cover {
     one: Demand,
     retry_at: Option<Mono>,
     pause_ms: u64,
+    /// The replicas that have refused as stale although they had a pause to catch up.
+    pub(super) lagging: Vec<(PartitionId, NodeId)>,
+    /// Whether values without a vector are left out, because no replica has them all.
+    pub(super) takes_unembedded: bool,
 }
 
 /// The request that one node is to be sent.
@@ -68,11 +73,13 @@ struct PartitionSearch {
     /// The replicas that refused since the last pause.
     tried: Vec<NodeId>,
     last_refusal: Option<(NodeId, Refusal)>,
+    /// Whether one of them could search it but for some vectors.
+    lacks_vectors: bool,
     /// The replica that answered in an earlier round.
     served_by: Option<NodeId>,
     /// The events that the search must see, and the replicas that are known to have them.
     wanted: PartitionClock,
-    holders: Vec<NodeId>,
+    holders: SmallVec<[NodeId; 3]>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,6 +117,8 @@ impl Cover {
             one: read.one(),
             retry_at: None,
             pause_ms: PAUSE_MS_MIN,
+            lagging: Vec::new(),
+            takes_unembedded: false,
         }
     }
 
@@ -126,12 +135,13 @@ impl Cover {
         }
     }
 
-    /// Records the clock of a replica, after all calls of [`Cover::require`].
-    pub(super) fn record_clock(&mut self, id: PartitionId, node: NodeId, clock: &PartitionClock) {
+    /// Requires the writes that a quorum has reported, after all calls of [`Cover::require`].
+    pub(super) fn require_votes(&mut self, id: PartitionId, votes: &Votes) {
+        let Some(wanted) = votes.wanted() else { return self.leave_out(id) };
         let progress = self.progress(id);
-        if clock.lacks(&progress.wanted) == 0 {
-            progress.holders.push(node);
-        }
+        progress.wanted.join(&wanted);
+        let holders = votes.all.iter().filter(|vote| vote.clock.includes(&progress.wanted));
+        progress.holders = holders.map(|vote| vote.node).collect();
     }
 
     pub(super) fn leave_out(&mut self, id: PartitionId) {
@@ -201,6 +211,9 @@ impl Cover {
         let request = self.requests.remove(&request_index).expect("it was just found");
         let refused: BTreeMap<PartitionId, Refusal> = refused.iter().copied().collect();
         for id in request.partitions {
+            if refused.get(&id) == Some(&Refusal::Stale) && self.pause_ms > PAUSE_MS_MIN {
+                self.lagging.push((id, from));
+            }
             let progress = self.progress(id);
             if let Some(&refusal) = refused.get(&id) {
                 progress.refuse(from, refusal);
@@ -265,7 +278,12 @@ impl Cover {
                 Refusal::Model => {
                     "lacks the embedding model (run `peerage model fetch` with its --model-dir)"
                 }
-                Refusal::Silent => "did not answer in time",
+                Refusal::Unembedded => {
+                    "has yet to embed some values (`peerage index wait` waits for that)"
+                }
+                Refusal::Silent => {
+                    "did not answer in time (`peerage index wait` waits for a busy index)"
+                }
             };
             format!("{} {what}", view.name(node))
         });
@@ -330,7 +348,10 @@ impl Cover {
         // A stale replica catches up within moments; one that is indexing may take minutes.
         let is_brief = matches!(self.progress(id).last_refusal, Some((_, Refusal::Stale)));
         let is_worth_waiting = !is_unreachable && is_brief && !self.timing.settles_for_less(now);
-        if self.timing.partial_from.is_some() && !is_worth_waiting {
+        if self.timing.partial_from.is_some() && self.progress(id).lacks_vectors && !is_unreachable
+        {
+            (self.takes_unembedded, self.retry_at) = (true, Some(now));
+        } else if self.timing.partial_from.is_some() && !is_worth_waiting {
             self.leave_out(id);
         } else if is_unreachable {
             let is_lost = |&id: &PartitionId| {
@@ -375,8 +396,10 @@ impl Cover {
 impl PartitionSearch {
     fn refuse(&mut self, node: NodeId, refusal: Refusal) {
         self.state = State::Unassigned;
+        self.lacks_vectors &= !self.tried.is_empty();
         self.tried.push(node);
         self.last_refusal = Some((node, refusal));
+        self.lacks_vectors |= refusal == Refusal::Unembedded;
     }
 }
 
@@ -402,8 +425,7 @@ mod tests {
         let (first, mut has_failed_over) = (cx.now.mono, false);
         for began in (0..searches).map(|number| first.plus_ms(10 * number)) {
             let deadline = Deadline::after(began, 3_000_u32);
-            let timing =
-                Timing { deadline, reply_timeout_ms: 750, resend_ms: 0, partial_from: None };
+            let timing = Timing { deadline, reply_timeout_ms: 750, partial_from: None };
             let (mut cover, mut index) = (Cover::new(1, timing, Demand::ONE), 0);
             let from = cover.assign(cx.view, began, &mut index).unwrap()[0].node;
             cx.now.mono = began.plus_ms(took_ms);

@@ -6,16 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::shown::document;
 use super::texts::{self, TextRead};
 use crate::api::chunk_owner;
-use crate::api::search::IndexSettings;
-use crate::api::search::fields::FieldChoice;
-use crate::causality::PartitionClock;
+use crate::causality::{Object, PartitionClock};
 use crate::cluster::Layout;
-use crate::hash::{BucketId, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::ordering::CollectMap;
 use crate::search::protocol::PageRequest;
-use crate::search::{Ask, Document, Feed, Job};
+use crate::search::{Ask, Document, Feed, Indexing, Job};
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::{Message, PageOf, Seq};
 use crate::shard::replica::{Duty, Partition, Record, has_records};
@@ -33,11 +32,11 @@ pub(crate) struct IndexFeed {
     /// The layout of the last update.
     layout: Option<Arc<Layout>>,
     /// The buckets that have an index.
-    buckets: BTreeMap<BucketId, (IndexSettings, Arc<FieldChoice>)>,
+    buckets: BTreeMap<BucketId, Indexing>,
     /// The partitions that are fed; none if no bucket has an index.
     partitions: BTreeSet<PartitionId>,
     /// Each item with the put that must be durable first. It also waits for those before it.
-    pub(super) queue: VecDeque<(Seq, Feed)>,
+    queue: VecDeque<(Seq, Job)>,
     /// The reads of texts in progress. The index bounds their number.
     pub(super) texts: Vec<TextRead>,
     asks: Vec<Job>,
@@ -62,24 +61,36 @@ impl IndexFeed {
         self.texts.iter_mut().for_each(|read| read.on_put(&key));
         if self.partitions.contains(&partition) {
             let owner = chunk_owner(&key);
-            let is_indexed = self.buckets.contains_key(&owner.as_ref().unwrap_or(&key).bucket);
+            let shown = owner.as_ref().unwrap_or(&key);
+            let indexing = self.buckets.get(&shown.bucket);
+            let is_indexed = indexing.is_some_and(|it| it.choice.covers(&shown.bytes));
             let document = is_indexed.then(|| match owner {
-                Some(key) => Document { key, values: Vec::new(), has_head: true },
-                None => Document::new(key, &object),
+                Some(key) => Document { has_head: true, ..Document::new(key, Vec::new()) },
+                None => self.document(key, &object),
             });
-            self.queue.push_back((seq, Feed::Change { partition, dots, document }));
+            self.queue.push_back((seq, Job::Change(partition, dots, document)));
         }
     }
 
     /// The clock of a partition gained events that no record carries.
     pub(crate) fn on_adopted(&mut self, seq: Seq, id: PartitionId, clock: PartitionClock) {
         if self.partitions.contains(&id) {
-            self.queue.push_back((seq, Feed::Clock(id, clock)));
+            self.queue.push_back((seq, Job::Clock(id, clock)));
         }
     }
 
     pub(crate) fn deadline(&self) -> Option<Mono> {
         self.texts.iter().map(|read| read.deadline).chain(self.recheck_at).min()
+    }
+
+    pub(super) fn document(&self, key: Key, object: &Object) -> Document {
+        let rule = self.layout.as_ref().and_then(|layout| layout.buckets.rule(&key));
+        document(key, object, rule)
+    }
+
+    /// Queues what was read from the store, behind the changes that it reflects.
+    pub(super) fn push(&mut self, feed: Feed) {
+        self.queue.push_back((Seq(0), Job::Feed(feed)));
     }
 
     pub(super) fn ask(&mut self, ask: Ask) {
@@ -91,7 +102,7 @@ impl IndexFeed {
         if ready == 0 && self.asks.is_empty() {
             return Vec::new();
         }
-        let feed = self.queue.drain(..ready).map(|(_, feed)| Job::Feed(feed));
+        let feed = self.queue.drain(..ready).map(|(_, job)| job);
         feed.chain(self.asks.drain(..)).collect()
     }
 }
@@ -100,8 +111,11 @@ impl IndexFeed {
 /// partitions that are ready. O(partitions) if some bucket has an index.
 pub(crate) fn update(cx: &mut Context<'_>, feed: &mut IndexFeed) {
     let Some((layout, me)) = cx.view.layout().zip(cx.view.me()) else { return };
-    let with_choice = |(id, settings)| (id, (settings, Arc::new(layout.field_choice(id))));
-    let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().map(with_choice).collect_map();
+    let buckets = layout.extension.indexes.enabled().map(|(id, settings)| {
+        let (choice, rules) = (layout.field_choice(id).into(), layout.buckets.digest_of_rules(id));
+        (id, Indexing { settings, choice, rules })
+    });
+    let buckets: BTreeMap<_, _> = buckets.collect_map();
     let old = &*feed;
     // A future replica is fed while it receives its copy, so that it can search once it serves.
     let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
@@ -117,7 +131,7 @@ pub(crate) fn update(cx: &mut Context<'_>, feed: &mut IndexFeed) {
         let (id, newest) = (partition.id(), partition.newest());
         let was_fed = old.partitions.contains(&id);
         if !was_fed {
-            updates.push((newest, Feed::Clock(id, partition.clock().clone())));
+            updates.push((newest, Job::Clock(id, partition.clock().clone())));
         }
         for (&bucket, indexing) in &buckets {
             if !was_fed || old.buckets.get(&bucket) != Some(indexing) {
@@ -125,19 +139,18 @@ pub(crate) fn update(cx: &mut Context<'_>, feed: &mut IndexFeed) {
                 let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.exists(bucket));
                 let is_empty = cx.table.count(id, bucket) == 0
                     && (is_new || !has_records(cx.table, id.tokens(layout.partitions)));
-                let is_untouched = newest == Seq(0);
-                let (slot, (settings, choice)) = ((id, bucket), indexing.clone());
-                let open = Feed::Open { slot, settings, choice, is_empty, is_untouched };
-                updates.push((newest, open));
+                let recovered = (newest == Seq(0)).then(|| partition.clock().digest());
+                let (slot, indexing) = ((id, bucket), indexing.clone());
+                updates
+                    .push((newest, Job::Feed(Feed::Open { slot, indexing, is_empty, recovered })));
             }
         }
     }
-    // After the new slots: the index forgets the clock of a partition with its last slot.
     for &id in &old.partitions {
         let is_gone =
             |bucket: &&BucketId| !partitions.contains(&id) || !buckets.contains_key(bucket);
         let gone = old.buckets.keys().filter(is_gone);
-        updates.extend(gone.map(|&bucket| (Seq(0), Feed::Close((id, bucket)))));
+        updates.extend(gone.map(|&bucket| (Seq(0), Job::Feed(Feed::Close((id, bucket))))));
     }
     let is_waiting = held.len() > partitions.len();
     (feed.buckets, feed.partitions) = (buckets, partitions);
@@ -183,14 +196,14 @@ impl Operation for PageOp {
             Event::Answer(by, Message::PageReply { items, next, refusal, .. })
                 if cx.view.is_me(by.from) =>
             {
-                let documents = items.into_iter().map(|(key, object)| Document::new(key, &object));
+                let documents = items.into_iter().map(|(key, object)| feed.document(key, &object));
                 refusal.is_none().then(|| (documents.collect(), next))
             }
             Event::Timer => None,
             Event::Answer(..) | Event::ViewChange | Event::RingChange => return Some(self),
         };
         // The page is durable by now.
-        feed.queue.push_back((Seq(0), Feed::Page(self.request, page)));
+        feed.push(Feed::Page(self.request, page));
         None
     }
 }

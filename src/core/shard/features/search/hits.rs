@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::api::Fault;
 use crate::api::collection::paged::Head;
 use crate::api::collection::{Kind, searchable, shown};
-use crate::api::search::{Embedder, Hit, Hits, SCORE_ONE, Score};
+use crate::api::search::{Embedder, Hit, Hits, SCORE_ONE, Score, Snippet};
 use crate::causality::Entry;
 use crate::hash::Key;
 use crate::limits::{ANSWER_BYTES_MAX, HIT_COLLECTION_BYTES_MAX, INDEXED_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
-use crate::search::protocol::{Candidate, Current, Description, Findings, Ranking};
+use crate::search::protocol::{Candidate, Current, Findings, Ranking};
 use crate::search::selection::{Details, Place, Position};
 
 /// The most candidates that are read at once.
@@ -73,7 +73,7 @@ impl Checker {
             .into_iter()
             .filter(|(_, candidate)| keys.insert(candidate.key.clone()))
             .collect();
-        // The index counts siblings, and the excluded key.
+        // The index counts the excluded key.
         self.result.total = total.saturating_sub(count(listed - self.queue.len()));
         self.queue.retain(|(_, candidate)| !self.examined.contains_key(&candidate.key));
         self.result.skipped = skipped;
@@ -141,17 +141,19 @@ impl Checker {
     pub(super) fn to_describe(&self) -> Vec<Current> {
         let current = |(candidate, live): &(Candidate, Vec<Entry>)| Current {
             text_hash: candidate.text_hash,
-            values: live.iter().map(searchable).collect(),
+            // No later sibling is ever shown after one that does not expire.
+            values: (live.split_inclusive(|entry| entry.expiry_ms == 0).take(1).flatten())
+                .map(searchable)
+                .collect(),
         };
         self.read.iter().map(current).collect()
     }
 
-    pub(super) fn on_described(&mut self, descriptions: Vec<Vec<Description>>) {
+    pub(super) fn on_described(&mut self, descriptions: Vec<Vec<Snippet>>) {
         for ((Candidate { key, score, .. }, live), matches) in self.read.drain(..).zip(descriptions)
         {
             let mut hit = None;
-            for Description { sibling, snippet } in matches.into_iter().rev() {
-                let Some(entry) = live.get(sibling) else { continue };
+            for (entry, snippet) in live.iter().zip(matches).rev() {
                 let (key, value, expiry_ms) = (key.clone(), shown(entry), entry.expiry_ms);
                 let (siblings, fallback) =
                     (live.len(), hit.filter(|_| expiry_ms != 0).map(Box::new));
@@ -189,14 +191,15 @@ fn by_score(mut rankings: [Ranking; 2], depth: usize, order: Order) -> Vec<Candi
     }
 }
 
-/// Hybrid ranking: a weighted sum of both scores, each scaled to 0..=1 within its list.
+/// Hybrid ranking: a weighted sum of both scores, each scaled to 0..=1 within its list. The upper
+/// half of the result is for the values that match the text.
 fn fused(by_text: Ranking, by_meaning: Ranking, embedder: Embedder) -> Vec<Candidate> {
     // Word vectors rank worse than BM25, so they only get to break near ties.
     let meaning_percent = match embedder {
         Embedder::Sentence => 50,
         Embedder::Word => 15,
     };
-    let mut sums: BTreeMap<(Key, u64), Score> = BTreeMap::new();
+    let mut sums: BTreeMap<Key, Candidate> = BTreeMap::new();
     for (list, percent) in
         [(by_text.best, 100 - meaning_percent), (by_meaning.best, meaning_percent)]
     {
@@ -207,12 +210,18 @@ fn fused(by_text: Ranking, by_meaning: Ranking, embedder: Embedder) -> Vec<Candi
             let weight = i128::from(SCORE_ONE / 100 * percent);
             let share = ((score(Some(&candidate)) - low) * weight).checked_div(high - low);
             let share = Score::try_from(share.unwrap_or(weight)).expect("it is at most the weight");
-            *sums.entry((candidate.key, candidate.text_hash)).or_default() += share;
+            // The hash of the embedded text comes last and stays: it outlasts more changes.
+            let earlier = sums.remove(&candidate.key);
+            let is_match = candidate.is_match || earlier.is_some();
+            let score = share + earlier.map_or(0, |earlier| earlier.score);
+            sums.insert(candidate.key.clone(), Candidate { score, is_match, ..candidate });
         }
     }
-    let best =
-        sums.into_iter().map(|((key, text_hash), score)| Candidate { key, score, text_hash });
-    let mut ranking = Ranking { best: best.collect(), total: 0 };
+    let halved = |it: Candidate| Candidate {
+        score: Score::midpoint(it.score, Score::from(it.is_match) * SCORE_ONE),
+        ..it
+    };
+    let mut ranking = Ranking { best: sums.into_values().map(halved).collect(), total: 0 };
     ranking.truncate(usize::MAX);
     ranking.best
 }

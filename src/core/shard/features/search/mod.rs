@@ -6,8 +6,8 @@
 mod coordinator;
 mod cover;
 pub(crate) mod feed;
-mod freshness;
 mod hits;
+mod shown;
 pub(crate) mod texts;
 
 use crate::causality::NodeId;

@@ -13,8 +13,7 @@ use crate::api::convergent::spans::{Size, is_split};
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, HIT_COLLECTION_BYTES_MAX, PAGE_KEYS_MAX};
-use crate::search::{Document, Feed};
-use crate::seq::Seq;
+use crate::search::Feed;
 use crate::shard::calls::{Context, Reader};
 use crate::shard::consensus::page_key;
 use crate::shard::replica::{Duty, Lookup};
@@ -68,8 +67,8 @@ pub(crate) fn on_fetched(cx: &mut Context<'_>, feed: &mut IndexFeed, token: Toke
 /// Fails the reads that have taken too long.
 pub(super) fn on_timer(cx: &mut Context<'_>, feed: &mut IndexFeed) {
     let now = cx.now.mono;
-    for read in feed.texts.extract_if(.., |read| read.deadline <= now) {
-        feed.queue.push_back((Seq(0), Feed::Text(read.partition, read.key, None)));
+    for read in feed.texts.extract_if(.., |read| read.deadline <= now).collect::<Vec<_>>() {
+        feed.push(Feed::Text(read.partition, read.key, None));
     }
 }
 
@@ -79,17 +78,15 @@ impl TextRead {
     }
 
     fn attempt(mut self, cx: &mut Context<'_>, feed: &mut IndexFeed) {
-        let document = match self.document(cx) {
+        let document = match self.object(cx) {
             Err(Miss::Cold) => return feed.texts.push(self),
-            result => result.ok(),
+            result => result.ok().map(|object| feed.document(self.key.clone(), &object)),
         };
-        // The text is queued behind the changes that it reflects, and so waits until they are
-        // durable.
-        let text = Feed::Text(self.partition, self.key, document);
-        feed.queue.push_back((Seq(0), text));
+        feed.push(Feed::Text(self.partition, self.key, document));
     }
 
-    fn document(&mut self, cx: &mut Context<'_>) -> Result<Document, Miss> {
+    /// The key's object, with an excerpt in place of each head.
+    fn object(&mut self, cx: &mut Context<'_>) -> Result<Object, Miss> {
         let layout = cx
             .view
             .layout()
@@ -97,7 +94,7 @@ impl TextRead {
         let tokens = self.partition.tokens(layout.ok_or(Miss::Damaged)?.partitions);
         let mut object = self.record(cx, self.key.clone())?;
         if is_split(&object) {
-            return self.document_of_chunks(cx, object);
+            return self.object_of_chunks(cx, object);
         }
         for entry in object.entries.iter_mut().filter(|entry| Head::of(entry).is_some()) {
             let records = &mut |id| {
@@ -109,11 +106,11 @@ impl TextRead {
             entry.payload =
                 Paged::open(Kind::of(entry), head, COLLECTION_PAGE_BYTES).excerpt(&mut source)?;
         }
-        Ok(Document::new(self.key.clone(), &object))
+        Ok(object)
     }
 
-    /// Builds the search document of a split convergent collection.
-    fn document_of_chunks(&mut self, cx: &mut Context<'_>, head: Object) -> Result<Document, Miss> {
+    /// The same for a split convergent collection.
+    fn object_of_chunks(&mut self, cx: &mut Context<'_>, head: Object) -> Result<Object, Miss> {
         let head = cx
             .partitions
             .able_to(Duty::ServeReads, self.partition)
@@ -136,7 +133,7 @@ impl TextRead {
             members.extend(found);
         }
         let entries = searchable(&head, members).into_iter().collect();
-        Ok(Document::new(self.key.clone(), &Object { entries, ..Object::default() }))
+        Ok(Object { entries, ..Object::default() })
     }
 
     fn record(&mut self, cx: &mut Context<'_>, key: Key) -> Result<Object, Miss> {

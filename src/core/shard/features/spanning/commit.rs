@@ -304,7 +304,7 @@ fn has_plain_writes(cx: &Context<'_>, keys: &[Key]) -> bool {
     !keys.iter().all(|key| cx.view.is_linearizable(key.bucket))
 }
 
-/// Whether the client may go on to read in a way that does not wait for intents.
+/// Whether the client may go on to read in a way that does not wait for intents, or not for long.
 pub(super) fn must_be_applied(cx: &Context<'_>, written: BucketId, rounds: &Rounds) -> bool {
     let mut indexes =
         cx.view.layout().into_iter().flat_map(|layout| layout.extension.indexes.enabled());

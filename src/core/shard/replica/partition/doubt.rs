@@ -9,8 +9,7 @@
 //! If the leader is silent for 250 ms meanwhile, the replica takes over.
 //!
 //! The leader instead replies only once a majority has applied the entry if there are two replicas,
-//! during a ring change, in a searchable bucket, for the first write of a log, and at the levels
-//! `all`, `local` and `each`.
+//! during a ring change, for the first write of a log, and at the levels `all`, `local` and `each`.
 
 use std::sync::Arc;
 

@@ -756,7 +756,7 @@ impl From<ReadAnswer> for State {
 }
 
 /// Whether a read must see the writes that a majority has only voted for or prepared.
-fn must_settle(demand: Demand, quorum: Quorum<'_>) -> bool {
+pub(crate) fn must_settle(demand: Demand, quorum: Quorum<'_>) -> bool {
     !demand.is_local() && quorum.size() > 1 || quorum.awaits_intents()
 }
 

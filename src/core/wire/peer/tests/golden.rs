@@ -149,6 +149,7 @@ fn other_messages() -> Vec<Message> {
         Message::Listing(of_zeros()),
         Message::Tracking(of_zeros()),
         Message::Changes(of_zeros()),
+        Message::Freshness(of_zeros()),
     ]
 }
 

@@ -13,7 +13,6 @@ use super::replies::{PendingReply, Replies};
 use super::rollback::Rollback;
 use super::round::RoundState;
 use crate::causality::NodeId;
-use crate::cluster::Layout;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Work};
@@ -169,16 +168,10 @@ impl Proposer {
             open.on_entry(self.term.ballot, &entry);
         }
         let phase = if self.phase().is_none() { Phase::Establishing } else { Phase::Proposed };
-        // A fresh search compares partition clocks, and those do not include votes.
-        let is_searchable = |layout: &Layout| {
-            let mut indexes = layout.extension.indexes.enabled();
-            indexes.any(|(id, _)| entry.items.iter().any(|item| item.key.bucket == id))
-        };
         self.can_reply_before_followers_apply = phase == Phase::Proposed
             && entry.head.before.seq > 0
             && env.quorums.has_doubts()
-            && env.quorums.allows_shortcuts()
-            && !env.cx.view.layout().is_some_and(is_searchable);
+            && env.quorums.allows_shortcuts();
         self.broadcaster.lag_base = entry.head.before.seq;
         self.stage = Stage::Leading(entry, phase);
         self.send_to_all(env.now());
