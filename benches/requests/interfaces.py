@@ -8,6 +8,7 @@ The Rust client runs in `rust_client.rs`; RUST_CLIENT may name a build of that.
 """
 
 import http.client
+import itertools
 import json
 import os
 import statistics
@@ -89,7 +90,7 @@ def median_us(call: Callable[[], object]) -> float:
     while len(times) < 4 or times[-1] < times[0] + SLICE_SECONDS:
         call()
         times.append(time.monotonic())
-    return 1e6 * statistics.median(later - earlier for earlier, later in zip(times, times[1:]))
+    return 1e6 * statistics.median(later - earlier for earlier, later in itertools.pairwise(times))
 
 
 def rust_us(node: Node, work: str, size: int) -> float:

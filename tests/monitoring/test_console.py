@@ -312,7 +312,7 @@ class Console(Case):
         self.open_key("absent", node=first)
         self.see(".notice", "The key cannot be read")
         self.open("changes", first)
-        self.see("#feed-status .notice", "changes may be missing")
+        self.see("#feed-status .notice", "Retrying")
         self.browser.get("about:blank")
         self.assertNotEqual(self.browser.get_log("browser"), [])
 

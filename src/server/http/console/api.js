@@ -45,10 +45,6 @@ export const get = async (path, parameters) => (await call(path, parameters)).bo
 export const post = async (path, body) =>
   (await call(path, {}, { method: "POST", body: JSON.stringify(body) })).body;
 
-/** Whether the node reaches a majority of each partition of a bucket, as a count of keys needs. */
-export const hasMajority = async (bucket) =>
-  (await get("v1/databases")).databases.some((it) => it.name === bucket && it.keys !== null);
-
 /** The requests for one key, which is given as bytes. */
 export function keyApi(bucket, key) {
   const path = `${encodeURIComponent(bucket)}/${encodeURIComponent(btoa(key))}`;

@@ -1,6 +1,6 @@
 // The live list of changes: the newest events of a bucket's change feed.
 
-import { hasMajority, keyLink, post } from "./api.js";
+import { keyLink, post } from "./api.js";
 import { bytesOf, keyName, printable } from "./bytes.js";
 import { badge, card, counted, empty, h, notice, show, table } from "./dom.js";
 
@@ -62,12 +62,8 @@ export async function changesPage(root, { bucket, parameters }) {
           : table(["Seen", "Event", "Key", "Type", "Value"], rows));
       }
       cursor = batch.cursor;
-      // The feed follows one replica of each partition, which may be cut off from the others.
-      const isCutOff = batch.events.length === 0 && batch.caught_up && !await hasMajority(bucket);
       const isBehind = batch.events.length === 0 && !batch.caught_up;
-      show(status,
-        isCutOff && notice("warn", "Too few replicas answer, so changes may be missing."),
-        isBehind && notice("warn", "Some partitions have not answered yet."));
+      show(status, isBehind && notice("warn", "Some partitions have not answered yet."));
     } catch (error) {
       if (error.status < 500) throw error;
       show(status, notice("warn", `Retrying: ${error.message}.`));

@@ -119,7 +119,7 @@ async function searchValues(element, { bucket, parameters, isIndexed }, query) {
       rows.push(...found.hits.map((hit) => [link(bucket, hit.key), hitView(hit, asked)]));
       const { cursor, counts = {}, unembedded } = found;
       show(element,
-        found.partial && notice("warn", "Some partitions could not be searched."),
+        found.partial && notice("warn", "Some values could not be searched."),
         unembedded > 0 && notice("warn", `${counted(unembedded, "value")} not embedded yet.`),
         found.warnings.map((warning) => notice("warn", warning)),
         Object.entries(counts).map(([field, values]) => h("p", { class: "counts" },
