@@ -56,9 +56,12 @@ pub(crate) fn is_outdated(
             (new_value(object, dots), held.winner().filter(is_missed), true)
         }
     };
+    // A change of expiry keeps the timestamp of its value, however old that is.
+    let is_renewal = |entry: &Entry| dots.contains(&entry.dot) && entry.origin().is_some();
     written.is_some_and(|written| {
         is_new
             && written < backdated(Hlc::from_unix_ms(cx.now.unix_ms))
+            && !object.entries.iter().any(is_renewal)
             && cx.view.orders_writes(key)
             || may_lose(cx, partition, key, rival, written)
     })
