@@ -108,8 +108,10 @@ impl Collector {
         if is_sweep {
             self.end_step(cx.now.mono, partition, swept);
         } else if let Some((swept, mut dropped)) = swept.zip(self.dropped.remove(&partition)) {
-            dropped.0.retain(|&generation, key| !has_checked(&request, &swept, generation, key));
-            self.dropped.extend((!dropped.0.is_empty()).then_some((partition, dropped)));
+            dropped
+                .heads
+                .retain(|&generation, key| !has_checked(&request, &swept, generation, key));
+            self.dropped.extend((!dropped.heads.is_empty()).then_some((partition, dropped)));
         }
         if self.current.is_some() {
             self.continue_sweep(cx);
@@ -128,7 +130,7 @@ impl Collector {
             let first = PartitionId(self.last_served.map_or(0, |last| last.0 + 1));
             let mut waiting = self.dropped.range(first..).chain(self.dropped.range(..first));
             let next = waiting.find(|(partition, _)| !self.running.contains_key(partition));
-            let Some((&partition, DroppedHeads(heads))) = next else { return };
+            let Some((&partition, DroppedHeads { heads, .. })) = next else { return };
             let from = heads.keys().next().expect("no entry is empty").anchor().encode();
             let keys = heads.values().take(OWNERS_MAX).cloned().collect();
             sometimes!("the collector checked a collection as soon as its head was dropped");
@@ -191,10 +193,10 @@ impl Collector {
             };
             self.partitions.insert(owned.id(), schedule);
         }
-        for owned in cx.partitions.iter_mut().filter(|owned| !owned.dropped.0.is_empty()) {
-            let heads = mem::take(&mut owned.dropped.0);
+        for owned in cx.partitions.iter_mut().filter(|owned| !owned.dropped.heads.is_empty()) {
+            let DroppedHeads { heads, has_expired } = mem::take(&mut owned.dropped);
             // The replica that sweeps may have purged a head while the leader still had it.
-            if mem::take(&mut owned.has_purged_head) || self.partitions.contains_key(&owned.id()) {
+            if has_expired || self.partitions.contains_key(&owned.id()) {
                 self.dropped.entry(owned.id()).or_default().extend(heads);
             }
             self.busy_until = now.plus_ms(BUSY_MS);

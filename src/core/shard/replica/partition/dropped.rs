@@ -14,9 +14,13 @@ use crate::hash::Key;
 /// The most heads that are kept for one partition.
 const HEADS_MAX: usize = 16 * 1024;
 
-/// Each generation with the key that owned it.
 #[derive(Debug, Default)]
-pub(crate) struct DroppedHeads(pub(crate) BTreeMap<Generation, Key>);
+pub(crate) struct DroppedHeads {
+    /// Each generation with the key that owned it.
+    pub(crate) heads: BTreeMap<Generation, Key>,
+    /// Whether one of them has expired, which each replica notices at its own time.
+    pub(crate) has_expired: bool,
+}
 
 impl DroppedHeads {
     /// Notes the collections that a key has among the versions `before`, but not `after`.
@@ -36,6 +40,6 @@ impl DroppedHeads {
     }
 
     pub(crate) fn extend(&mut self, heads: impl IntoIterator<Item = (Generation, Key)>) {
-        self.0.extend(heads.into_iter().take(HEADS_MAX - self.0.len()));
+        self.heads.extend(heads.into_iter().take(HEADS_MAX - self.heads.len()));
     }
 }

@@ -143,8 +143,6 @@ pub(crate) struct Partition {
     pub(crate) locks: Locks,
     pub(crate) tentative: TentativeWrites,
     pub(crate) dropped: DroppedHeads,
-    /// Whether one of those has expired, which each replica notices at its own time.
-    pub(crate) has_purged_head: bool,
     pub(crate) undo: UndoLog,
     /// How often each bucket was written since the shard took the partition over, for cuts.
     writes: SmallVec<[(BucketId, u32); 2]>,
@@ -537,9 +535,9 @@ impl Partition {
         }
         left.entries.retain(|entry| horizon.metadata.binary_search(&entry.dot).is_err());
         let removed = missing(stored, &left);
-        let dropped = self.dropped.0.len();
+        let dropped = self.dropped.heads.len();
         self.dropped.note(&key, &stored.entries, &left.entries);
-        self.has_purged_head |= self.dropped.0.len() > dropped;
+        self.dropped.has_expired |= self.dropped.heads.len() > dropped;
         self.retries.strip(key.token, &mut left.ctx);
         assert!(removed.iter().all(|&dot| left.ctx.covers(dot)), "a purged value stays covered");
         let object = strip(left, &self.clock);

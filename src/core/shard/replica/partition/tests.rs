@@ -201,7 +201,7 @@ fn a_head_that_a_marker_deletes_is_reported_to_the_collector() {
     let mut leader = ready(7);
     let deleted = leader.mint(held, Write { value: None, ..write("", Expiry::Never) }, 0);
     assert!(stored(&deleted).entries.is_empty());
-    assert_eq!(leader.dropped.0.len(), 1);
+    assert_eq!(leader.dropped.heads.len(), 1);
 }
 
 fn ready(tag: u32) -> Partition {
