@@ -185,14 +185,14 @@ pub const SIBLING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The deduplication window: how long a node remembers a client's request id, in milliseconds.
 pub const REQUEST_MEMORY_MS: u64 = 600_000;
 /// Most request ids that a node remembers across its shards: about 128 bytes each, 48 MiB. If more
-/// arrive within ten minutes, the oldest are evicted. They take at most 1/8 of a shard's memory.
+/// arrive within ten minutes, the oldest are evicted. They take about 1/8 of a shard's memory.
 /// The retry of a forgotten id has an unknown outcome, or is a new write if the id has no date.
 pub const REQUESTS_REMEMBERED: usize = 384 * 1024;
 /// The deduplication window for forwarded writes without a request id, in milliseconds: the longest
 /// client timeout.
 pub const FORWARDED_DEDUP_MS: u64 = TIMEOUT_MS_MAX as u64;
 /// Most such forwarded writes that a node remembers across its shards: about 128 bytes each, 16
-/// MiB. They take at most 1/12 of a shard's memory.
+/// MiB. They take about 1/12 of a shard's memory.
 pub const FORWARDED_DEDUP_MAX: usize = 128 * 1024;
 /// Most refusal records per shard: requests that it must no longer coordinate, because a client
 /// asked for their outcome. At the limit, an outcome is `unknown` instead of `not_applied`.
@@ -481,7 +481,7 @@ pub(crate) const CLOCK_WARNING_MS: u64 = 5_000;
 pub(crate) const CLOCK_SKEW_MS_MAX: u64 = EXPIRED_KEPT_MS;
 /// Most entries in a node's dot log, about 100 bytes each. Anti-entropy uses it to send a replica
 /// only the keys that it missed; older writes need a key-by-key comparison. There is at most one
-/// entry for each 2 KiB of the memory budget.
+/// entry for each 2 KiB of the memory budget, and a long key counts as several.
 pub const DOT_LOG_ENTRIES_MAX: usize = 256 * 1024;
 /// Minimum size of one partition's dot log, however many partitions there are.
 pub const DOT_LOG_ENTRIES_MIN: usize = 64;
@@ -508,9 +508,10 @@ pub const LOG_QUEUE_REQUESTS_MAX: usize = 65_536;
 /// Bytes of those requests.
 pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory for the results that the logs of one shard keep for retries, in bytes. They take at most
-/// 1/8 of the shard's memory, and the oldest are dropped.
+/// 1/8 of the shard's memory. Large replies are dropped first, and then the oldest ids; their
+/// retries have an unknown outcome.
 pub const LOG_RESULT_BYTES_MAX: usize = 48 * 1024 * 1024;
-/// How long a log keeps a result although other logs need the memory, in milliseconds.
+/// How long a log keeps an id without a date although other logs need the memory, in milliseconds.
 pub const LOG_RESULT_MS_MIN: u64 = 10_000;
 /// How long replicas keep the result of a write without a request id, in milliseconds. A
 /// coordinator's later retry has an unknown outcome.

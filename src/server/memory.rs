@@ -32,7 +32,7 @@ use peerage_core::config::Config;
 use peerage_core::limits::{
     DOT_LOG_ENTRIES_MAX, MEMORY_BYTES_MIN, MEMORY_PERCENT, SEGMENT_BYTES_FIRST,
 };
-use peerage_core::shard::ShardId;
+use peerage_core::shard::{Meter, ShardId};
 
 use super::os::cgroup;
 use super::peer::queue::LinkMemory;
@@ -66,6 +66,8 @@ pub(crate) struct Memory {
     /// The whole budget, and the share for client buffers.
     budget: (AtomicUsize, AtomicUsize),
     taken: Vec<(AtomicUsize, AtomicUsize)>,
+    /// The subscriptions and watched keys of all connections, which count as client memory.
+    pub(crate) connection_state: Meter,
     /// The filters and bitmaps of the log. Each store counts a part of them as its own.
     pub(crate) wal: AtomicUsize,
     /// The same for the queues to other nodes.
@@ -150,6 +152,7 @@ impl Memory {
             budget: (budget.total.into(), budget.clients.into()),
             taken,
             links,
+            connection_state: Meter::default(),
             wal: AtomicUsize::new(0),
             outpaced_shards: AtomicUsize::new(0),
             is_overdrawn: AtomicBool::new(false),
@@ -192,8 +195,19 @@ impl Memory {
         self.taken.iter().map(|taken| taken.0.load(Ordering::Relaxed)).sum()
     }
 
-    /// Bytes of all client buffers.
+    /// Bytes of all client buffers, subscriptions and watched keys.
     pub(crate) fn clients(&self) -> usize {
+        self.buffers() + self.connection_state.bytes()
+    }
+
+    /// The bytes that client buffers may take now.
+    pub(crate) fn buffer_bytes_max(&self) -> usize {
+        let clients = self.budget().clients;
+        clients - self.connection_state.bytes().min(clients / 2)
+    }
+
+    /// Bytes of all client buffers.
+    pub(crate) fn buffers(&self) -> usize {
         self.taken.iter().map(|taken| taken.1.load(Ordering::Relaxed)).sum()
     }
 }

@@ -33,8 +33,8 @@ pub(crate) struct ClientSettings {
     #[arg(long, value_name = "MS", env = "PEERAGE_UNREAD_MS", hide_env_values = true)]
     #[arg(value_parser = units::milliseconds)]
     unread_ms: Option<u64>,
-    /// Memory limit for the request and reply buffers of all connections, at least 16MiB
-    /// [default: 256MiB]
+    /// Memory limit for the buffers of all connections, at least 16MiB. Subscriptions and watched
+    /// keys may take half of it [default: 256MiB]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_CLIENT_BYTES_MAX", hide_env_values = true)]
     #[arg(value_parser = units::bytes::<usize>)]
     client_bytes_max: Option<usize>,

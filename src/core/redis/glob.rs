@@ -23,8 +23,7 @@ impl Glob {
     /// Compiles a pattern. Every byte sequence is valid: an unclosed `[` closes at the end, and a
     /// trailing `\` is a literal.
     pub(crate) fn new(pattern: &[u8]) -> Self {
-        // No element is shorter than a byte.
-        let words = pattern.len() / 64 + 1;
+        let words = words(pattern);
         let (mut steps, mut stars) = (vec![0_u64; 256 * words], vec![0_u64; words]);
         let (mut rest, mut elements) = (pattern, 0_usize);
         while let Some((&byte, tail)) = rest.split_first() {
@@ -44,6 +43,11 @@ impl Glob {
             elements += usize::from(byte != b'*');
         }
         Self { steps, stars, elements }
+    }
+
+    /// The memory of this pattern once it is compiled, in bytes.
+    pub(crate) fn memory_bytes(pattern: &[u8]) -> usize {
+        size_of::<Self>() + (256 + 1) * words(pattern) * size_of::<u64>()
     }
 
     /// Whether the pattern matches the whole of `text`.
@@ -76,6 +80,11 @@ impl Glob {
         }
         states[self.elements / 64] >> (self.elements % 64) & 1 == 1
     }
+}
+
+/// The words of a bitmap of states. No element is shorter than a byte.
+fn words(pattern: &[u8]) -> usize {
+    pattern.len() / 64 + 1
 }
 
 /// The byte after a backslash, or the backslash itself at the end of the pattern.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::Glob;
 use crate::api::access::scope::AccessScope;
 use crate::causality::NodeId;
 use crate::hash::BucketId;
@@ -11,6 +12,8 @@ use crate::hash::BucketId;
 /// Shard channels are a namespace of their own. Inside the cluster their names begin with this,
 /// which no text does.
 const SHARD_PREFIX: &[u8] = b"\xff\0shard\0\xff";
+/// The memory of a subscription besides its name and its compiled pattern, in bytes.
+const SUBSCRIPTION_BYTES: usize = 352;
 
 /// The name that a channel has inside the cluster.
 pub(crate) fn channel(name: Bytes, is_sharded: bool) -> Bytes {
@@ -107,7 +110,13 @@ impl Topic {
         matches!(self, Self::Channel(name) if is_sharded(name))
     }
 
-    /// About the memory that a subscription takes. A pattern is compiled into a table.
+    /// The memory of a subscription in its connection and its shard, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let table_bytes = if self.is_pattern() { Glob::memory_bytes(self.name()) } else { 0 };
+        SUBSCRIPTION_BYTES + self.name().len() + table_bytes
+    }
+
+    /// What a subscription counts towards the limit of its connection.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Channel(name) => 128 + name.len(),

@@ -28,6 +28,10 @@ use crate::limits::{
 };
 use crate::ordering::{CollectMap, SmallMap};
 
+/// The memory of a queued command and of each of its keys, besides their words, in bytes.
+const STATEMENT_BYTES: usize = size_of::<Statement>() * 3 / 2;
+const KEY_BYTES: usize = size_of::<Key>() * 2;
+
 /// The commands of a transaction so far.
 #[derive(Debug)]
 pub(crate) struct Builder {
@@ -94,7 +98,8 @@ impl Builder {
 
     /// The memory that its commands take.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.mark_bytes
+        let tables = self.statements.len() * STATEMENT_BYTES + self.keys.len() * KEY_BYTES;
+        self.bytes + self.mark_bytes + tables
     }
 
     /// The transaction of a single command.

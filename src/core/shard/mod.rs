@@ -58,7 +58,8 @@ pub use protocol::{
 pub(crate) use replica::partition::invariants::Stored;
 pub use replica::partition::locks::LockingIntent;
 pub use replica::{
-    Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, StoredVote, Table,
+    Account, Batch, Category, Charge, Group, HandMove, IndexEntry, Lookup, Meter, Pressure, Record,
+    Records, StoredVote, Table,
 };
 pub(crate) use replica::{Condition as ReplicaCondition, MemoryBudget, MemoryUse};
 pub use replication::anti_entropy::{Divergence, SyncConfig};

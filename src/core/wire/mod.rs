@@ -18,6 +18,7 @@
 
 #![warn(clippy::indexing_slicing, clippy::as_conversions)]
 
+mod allowance;
 mod call;
 mod check;
 mod diagnostics;
@@ -57,7 +58,10 @@ use crate::cluster::View;
 use crate::limits::{INLINE_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX};
 pub use crate::redis::commands;
 use crate::redis::pubsub::{Change, Delivery};
+use crate::shard::Meter;
 use crate::time::Mono;
+use allowance::Allowance;
+pub use allowance::too_large;
 use call::Answer;
 pub use call::{Call, detach, reply_bytes};
 pub use diagnostics::{AuditEvent, SlowLogSettings};
@@ -79,6 +83,7 @@ pub struct Connection {
     codec: Codec,
     session: Session,
     value_bytes_max: usize,
+    allowance: Allowance,
     /// Where its answers are counted, if anywhere.
     counters: Option<Arc<RequestCounters>>,
     /// The commands that monitors will see when a transaction or script has been answered.
@@ -116,6 +121,7 @@ impl Connection {
             codec: Codec::Undecided { searched: 0 },
             session: Session::default(),
             value_bytes_max,
+            allowance: Allowance::default(),
             counters: None,
             held_back: None,
             last: None,
@@ -132,6 +138,22 @@ impl Connection {
     /// Counts its answers in `counters`, which belong to the thread that serves it.
     pub fn set_counters(&mut self, counters: Arc<RequestCounters>) {
         self.counters = Some(counters);
+    }
+
+    /// Charges its subscriptions and watched keys to `meter`, which all connections share.
+    pub fn set_state_meter(&mut self, meter: Meter) {
+        self.allowance.state = meter;
+    }
+
+    /// Sets the memory for all clients, in bytes.
+    #[inline]
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.allowance.bytes_max = bytes_max;
+    }
+
+    #[inline]
+    pub fn bytes_max(&self) -> usize {
+        self.allowance.bytes_max
     }
 
     /// Requires authentication with one of these tokens; `None` disables authentication.
@@ -235,11 +257,11 @@ impl Connection {
         }
         match &mut self.codec {
             Codec::Undecided { .. } => None,
-            Codec::Json(decoder) => decoder.next(buffer, &mut self.session),
+            Codec::Json(decoder) => decoder.next(buffer, &mut self.session, &self.allowance),
             Codec::Resp(_) if self.split.is_some() => None,
             Codec::Resp(decoder) => {
                 decoder.set_monitored(is_monitored);
-                decoder.next(now, buffer, &mut self.session)
+                decoder.next(now, buffer, &mut self.session, &self.allowance)
             }
         }
     }
@@ -263,7 +285,7 @@ impl Connection {
         info
     }
 
-    /// The memory that the commands of an open transaction take, in bytes.
+    /// The memory of an open transaction, and of the arguments of an incomplete command, in bytes.
     pub fn queued_bytes(&self) -> usize {
         if let Codec::Resp(decoder) = &self.codec { decoder.queued_bytes() } else { 0 }
     }

@@ -97,8 +97,6 @@ pub(crate) struct Client {
     memory: Memory,
     /// The memory for clients is used up.
     is_memory_full: bool,
-    /// The memory for all clients, in bytes.
-    budget_bytes: usize,
     reader: Reader,
     /// The total bytes received while the client was [stuck](Reader::Stuck).
     read_ahead_bytes: u64,
@@ -190,7 +188,6 @@ impl Client {
             stall: None,
             memory: Memory::Ample,
             is_memory_full: false,
-            budget_bytes: usize::MAX,
             reader: Reader::Reading,
             read_ahead_bytes: 0,
             received_bytes: 0,
@@ -286,13 +283,11 @@ impl Client {
         self.discard(Fault::Overloaded { what, retry_after_ms: PRESSURE_RETRY_MS })
     }
 
-    /// The same for a request that is larger than the memory of all clients, `bytes_max`.
-    pub(crate) fn refuse_oversized(&mut self, bytes_max: usize) {
-        let text = format!(
-            "the request is larger than the {bytes_max} bytes that this node has for client \
-             buffers; nothing was applied; split it, or raise memory_bytes and client_bytes_max"
-        );
-        self.discard(Fault::BadRequest { text });
+    /// The same for a request that has outgrown the memory of all clients.
+    pub(crate) fn refuse_if_oversized(&mut self) {
+        if self.partial_bytes() > self.codec.bytes_max() {
+            self.discard(wire::too_large("request", self.codec.bytes_max()));
+        }
     }
 
     fn discard(&mut self, fault: Fault) -> bool {
@@ -339,10 +334,29 @@ impl Client {
 
     /// Fails a request whose reply of `bytes` bytes did not fit in memory.
     pub(crate) fn on_out_of_memory(&mut self, number: u32, bytes: usize) {
-        self.on_reply(number, out_of_memory());
+        let index = usize::try_from(number.wrapping_sub(self.first_request)).unwrap_or(usize::MAX);
+        let Some((request, _)) = self.requests.get(index).copied().flatten() else { return };
+        // The other requests of its call are expected to be as large as recent ones.
+        let in_flight = self.requests.iter().flatten().filter(|(it, _)| it.call == request.call);
+        let expected = (in_flight.count() - 1) * self.reserved_bytes;
+        self.on_reply(number, self.out_of_memory(request, bytes + expected));
         self.memory = Memory::Gone;
         self.known_reply_bytes = self.known_reply_bytes.max(bytes);
         self.reply_bytes = self.reply_bytes.max(bytes);
+    }
+
+    /// The error for a request whose call needs `more` bytes, which are not free. It advises a
+    /// retry only if the replies of the call could fit.
+    fn out_of_memory(&self, request: RequestSlot, more: usize) -> Reply {
+        let bytes_max = self.codec.bytes_max();
+        let held = self.pipeline.held_bytes_of(request.call);
+        // A call with many keys has more in flight than it holds.
+        let in_flight = if held > 0 { 2 * PRESSURE_REPLY_BYTES } else { 0 };
+        if held + in_flight + more > bytes_max {
+            return Reply::Fault(wire::too_large("reply", bytes_max));
+        }
+        let what = String::from("too much memory is held by replies that clients have not read");
+        Reply::Fault(Fault::Overloaded { what, retry_after_ms: PRESSURE_RETRY_MS })
     }
 
     /// The bytes of the next reply that [`Client::kept_bytes`] counts already.
@@ -552,7 +566,6 @@ impl Client {
                 has_input = false;
                 continue;
             };
-            Pipeline::refuse_if_oversized(&mut call, self.budget_bytes);
             if self.is_memory_full {
                 Pipeline::refuse_if_many_keys(&mut call, PRESSURE_RETRY_MS);
             }
@@ -747,7 +760,8 @@ impl Client {
             }
             if gives_up {
                 let (slot, _) = self.pipeline.next_request()?;
-                self.pipeline.on_reply(slot, Box::new(out_of_memory()));
+                let refusal = self.out_of_memory(slot, self.known_reply_bytes);
+                self.pipeline.on_reply(slot, Box::new(refusal));
                 continue;
             }
             let next = self.pipeline.next_admitted(throttle, sender, facts.now.mono, facts.view)?;
@@ -766,10 +780,4 @@ impl Client {
         }
         None
     }
-}
-
-/// The error sent when a reply does not fit in memory.
-fn out_of_memory() -> Reply {
-    let what = String::from("too much memory is held by replies that clients have not read");
-    Reply::Fault(Fault::Overloaded { what, retry_after_ms: PRESSURE_RETRY_MS })
 }

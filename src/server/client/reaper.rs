@@ -9,7 +9,8 @@
 //!
 //! Memory grows with the bytes received, never with a length that a client announces. All
 //! connections share `client_bytes_max`; a pending reply counts as the size of its connection's
-//! last replies.
+//! last replies. Subscriptions and watched keys take up to half of it (`wire/allowance.rs`), and
+//! the limits below apply to the rest.
 //!
 //! * Above half of `client_bytes_max`, the node applies backpressure. It reads only from
 //!   connections that hold at most 4 KiB, 4 KiB and one command at a time. A thread that is within
@@ -24,8 +25,9 @@
 //!   Its other pending requests are refused too, so that no connection holds memory while waiting
 //!   for more. So is a new command that reads or deletes more than 16 keys one by one.
 //! * One request of a node at a time may take the buffers over the limit, so any request up to
-//!   `client_bytes_max` gets through. A larger one gets an error that says so; nothing is applied,
-//!   and the connection stays open.
+//!   `client_bytes_max` gets through. A larger one gets an error that says so as soon as its
+//!   lengths show that; nothing is applied, and the connection stays open. So does a read whose
+//!   replies are larger together.
 //!
 //! # Long pipelines
 //!

@@ -108,6 +108,7 @@ impl Shell {
         let mut client = Client::new(self.shared.config.value_bytes_max, tokens, first_request);
         client.set_counters(Arc::clone(&self.requests));
         client.codec.set_port(Discovery::of(&self.shared.stats.gauges).port_with(port));
+        client.codec.set_state_meter(self.shared.memory.connection_state.clone());
         client.set_remote(addrs.map(|(remote, _)| remote));
         let socket = Rc::new(ClientSocket {
             connection,
@@ -186,27 +187,28 @@ impl Shell {
         socket.mark_touched(slot, touched);
     }
 
-    /// Whether client buffers are under memory pressure: above half of their budget. The other half
-    /// is for replies in flight.
+    /// Whether client buffers are under memory pressure: above half of what subscriptions and
+    /// watched keys leave them. The other half is for replies in flight.
     pub(crate) fn is_under_pressure(&self) -> bool {
-        self.would_exceed(self.shared.memory.budget().clients / 2, 0)
+        self.would_exceed(2, 0)
     }
 
     /// Whether `more` additional bytes would exceed the client budget.
     pub(super) fn is_full(&self, more: usize) -> bool {
-        self.would_exceed(self.shared.memory.budget().clients, more)
+        self.would_exceed(1, more)
     }
 
-    /// Whether the clients of all threads would hold more than `most` bytes after adding `more`. A
-    /// thread within its own share is exempt, and does not even read the other threads' counters.
-    fn would_exceed(&self, most: usize, more: usize) -> bool {
-        self.kept.get() + more > self.kept_part.get() && self.publish_client_memory() + more > most
+    /// Whether the clients of all threads would fill more than 1/`share` of the memory for buffers
+    /// with `more` bytes. A thread within its own part is exempt, and reads no other's counters.
+    fn would_exceed(&self, share: usize, more: usize) -> bool {
+        self.kept.get() + more > self.kept_part.get()
+            && self.publish_client_memory() + more > self.shared.memory.buffer_bytes_max() / share
     }
 
-    /// Publishes the memory held by this thread's clients, and returns the total of all threads.
+    /// Publishes the buffers of this thread's clients, and returns the total of all threads.
     pub(crate) fn publish_client_memory(&self) -> usize {
         self.shared.memory.set_clients(self.id, self.kept.get());
-        self.shared.memory.clients()
+        self.shared.memory.buffers()
     }
 
     /// Updates the accounting of a client's memory.
@@ -316,7 +318,7 @@ impl Shell {
         if tokens.is_some() {
             client.deny_for(shared.security.failures.denied_ms(socket.permit.origin, now.mono));
         }
-        client.budget_bytes = shared.memory.budget().clients;
+        client.codec.set_bytes_max(shared.memory.budget().clients);
         client.set_pressure(self.is_under_pressure(), self.is_full(0));
         if client.waits_for_memory() {
             socket.is_held_back.set(true);
@@ -328,9 +330,7 @@ impl Shell {
             if client.is_throttled() {
                 self.request_turn();
             }
-            if client.partial_bytes() > shared.memory.budget().clients {
-                client.refuse_oversized(shared.memory.budget().clients);
-            }
+            client.refuse_if_oversized();
             if let Some(digests) = client.codec.take_wrong_tokens() {
                 shared.security.failures.add_tokens(socket.permit.origin, &digests, now.mono);
             }

@@ -364,7 +364,7 @@ fn under_memory_pressure_the_keys_of_one_call_overlap_while_their_replies_are_sm
 #[test]
 fn a_call_with_more_keys_than_the_memory_of_all_clients_holds_is_refused() {
     let mut harness = Harness::new(0);
-    harness.client.budget_bytes = 1_024;
+    harness.client.codec.set_bytes_max(1_024);
     harness.say("DEL a b c d e\r\n");
     assert!(harness.receive(999).contains("allows 4 keys in a command; nothing was applied"));
     assert!(harness.asked.is_empty());

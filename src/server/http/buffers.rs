@@ -12,6 +12,7 @@ use bytes::Bytes;
 use peerage_core::api::Fault;
 use peerage_core::config::Config;
 use peerage_core::limits::{HTTP_BUFFER_BYTES_MAX, SLOW_BYTES_PER_MS};
+use peerage_core::wire;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
@@ -24,9 +25,12 @@ pub(super) const BATCH_VALUES: usize = 8;
 /// The retry-after hint when the memory is used up, in milliseconds.
 const RETRY_MS: u32 = 1_000;
 
-/// One permit for each byte.
 #[derive(Debug)]
-pub(super) struct Buffers(Arc<Semaphore>);
+pub(super) struct Buffers {
+    /// One permit for each byte.
+    free: Arc<Semaphore>,
+    bytes_max: usize,
+}
 
 /// Bytes that count against the buffers until they are dropped.
 #[derive(Debug)]
@@ -39,18 +43,21 @@ impl Buffers {
     /// As much as the clients of the other port get, but room for the longest body.
     pub(super) fn new(config: &Config) -> Self {
         let longest = (BATCH_VALUES * config.value_bytes_max).min(HTTP_BUFFER_BYTES_MAX / 2);
-        let bytes = Budget::of(config).clients.max(longest);
-        Self(Arc::new(Semaphore::new(bytes.min(HTTP_BUFFER_BYTES_MAX))))
+        let bytes_max = Budget::of(config).clients.max(longest).min(HTTP_BUFFER_BYTES_MAX);
+        Self { free: Arc::new(Semaphore::new(bytes_max)), bytes_max }
     }
 
     /// The same bytes, charged for as long as they exist.
     pub(super) fn hold(&self, bytes: Bytes) -> Result<Bytes, Problem> {
+        if bytes.len() > self.bytes_max {
+            return Err(wire::too_large("reply", self.bytes_max).into());
+        }
         Ok(Bytes::from_owner(Charged { _charge: self.charge(bytes.len())?, bytes }))
     }
 
     fn charge(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Arc::clone(&self.0).try_acquire_many_owned(permits).map_err(|_used_up| {
+        Arc::clone(&self.free).try_acquire_many_owned(permits).map_err(|_used_up| {
             let what = String::from("too much memory is held by HTTP requests and responses");
             Fault::Overloaded { what, retry_after_ms: RETRY_MS }.into()
         })

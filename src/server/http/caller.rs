@@ -217,6 +217,7 @@ impl Caller {
     fn codec(&self) -> Result<wire::Connection, Problem> {
         let (backend, shared) = (self.app.backend()?, &self.shared);
         let mut codec = wire::Connection::new(shared.config.value_bytes_max);
+        codec.set_bytes_max(shared.memory.budget().clients);
         codec.set_access(self.access.clone());
         let tokens = shared.security.tokens();
         if tokens.is_some_and(|tokens| codec.use_tokens(&tokens) == AccessChange::Revoked) {

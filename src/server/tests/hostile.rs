@@ -217,7 +217,7 @@ fn a_call_without_memory_for_its_reply_is_refused_and_frees_its_memory() {
     assert_eq!(greedy.ask(&format!("SET k {}", "v".repeat(60_000))), "+OK");
     let times = CLIENT_BYTES_MIN / 60_000 + 100;
     let heard = greedy.ask(&format!("MGET{}", " k".repeat(times)));
-    assert!(heard.starts_with("-OVERLOADED"), "{heard}");
+    assert!(heard.starts_with("-ERR the reply is larger than"), "{heard}");
     let mut honest = LineClient::to(node.client_addr());
     assert_eq!(honest.ask(&format!("SET s {}", "v".repeat(20_000))), "+OK");
     wait_for(|| greedy.ask("STRLEN k") == ":60000");

@@ -33,7 +33,8 @@ use crate::shard::protocol::{
     CallId, Counters, Late, Message, Nack, Origin, Output, Route, Seq, ShardId,
 };
 use crate::shard::replica::{
-    Clocks, MemoryBudget, Partitions, RepairSchedule, RequestTable, Table, identity,
+    Category, Clocks, MemoryBudget, Meter, Partitions, RepairSchedule, RequestTable, Table,
+    identity,
 };
 use crate::shard::view::plan::plan;
 use crate::shard::view::{Facts, KeyPlacement, Path, ReplicaSet, ShardView};
@@ -111,6 +112,12 @@ impl Context<'_> {
     /// The memory that all shards of this node have for data, in bytes.
     pub(crate) fn node_memory(&self) -> usize {
         self.memory.0.saturating_mul(self.partitions.shards().into())
+    }
+
+    /// The meter to which the tables of this kind are charged.
+    #[inline]
+    pub(crate) fn meter(&self, category: Category) -> &Meter {
+        &self.partitions.account[category]
     }
 
     /// Times the disk, and schedules an anti-entropy round if anything was put.

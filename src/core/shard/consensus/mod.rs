@@ -24,6 +24,7 @@
 //! | `invariants` | what simulations check after each turn |
 //! | `quorums` | whose votes count, also during ring changes |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
+//! | `result_limit` | the memory of the results of all logs |
 //!
 //! Messages are queued as they arrive and handled at the end of the turn, so that the requests of
 //! one turn share an entry. Source: Lamport, "Paxos Made Simple", 2001; the pre-vote is from
@@ -88,6 +89,7 @@ mod pages;
 mod partition_map;
 mod quorums;
 mod recent;
+mod result_limit;
 mod results;
 mod snapshots;
 mod stalls;
@@ -125,6 +127,7 @@ pub(crate) use log::stored::value_bytes_min;
 pub(crate) use pages::page_key;
 use partition_map::{PartitionMap, PartitionQueue};
 use quorums::Quorums;
+use result_limit::ResultLimit;
 pub(crate) use results::request_name;
 use snapshots::Snapshots;
 use timers::Timers;
@@ -146,10 +149,11 @@ pub(crate) struct Consensus {
     has_started: bool,
     /// Tokens of corrupt records, until the layout says whether they are acceptor records.
     damaged: Vec<Token>,
-    /// Bytes of the result records in memory, without those of the log that is running.
+    /// The stored size of the loaded result records, without those of the log that is running.
     result_bytes: usize,
     /// Like `result_bytes`, for the results that exist only in memory.
     recent_bytes: usize,
+    result_limit: ResultLimit,
     next_eviction: Option<Mono>,
     pub(crate) snapshots: Snapshots,
     pub(crate) page_cache: page_cache::PageCache,
@@ -170,9 +174,14 @@ impl Consensus {
         !self.due.is_empty() || self.client.nudges.can_start()
     }
 
-    /// The memory of the results that are kept for retries, in bytes.
-    pub(crate) fn result_bytes(&self) -> usize {
-        self.result_bytes
+    /// Drops results from memory until those of all logs fit their limit.
+    fn limit_results(&mut self, cx: &Context<'_>) {
+        let mut caches: Vec<_> = self.logs.values_mut().filter_map(|it| it.results_mut()).collect();
+        self.result_limit.enforce(cx, &mut caches);
+        self.result_bytes = caches.iter().map(|cache| cache.bytes()).sum();
+        if self.result_limit.is_unfinished() {
+            self.next_eviction.get_or_insert(cx.now.mono.plus_ms(EVICTION_MS));
+        }
     }
 
     /// Wakes the logs whose undo logs have changed.
@@ -291,6 +300,9 @@ impl Consensus {
         if self.next_eviction.is_some_and(|due| due <= now) {
             self.recent_bytes = self.logs.values_mut().map(|log| log.evict_recent(now)).sum();
             self.next_eviction = (self.recent_bytes > 0).then(|| now.plus_ms(EVICTION_MS));
+            if self.result_limit.is_unfinished() {
+                self.limit_results(cx);
+            }
         }
         client::on_timer(cx, &mut self.client);
         self.client.collector.on_timer(cx);
@@ -426,6 +438,9 @@ impl Consensus {
             self.recent_bytes += log.recent_bytes();
         } else {
             self.logs.remove(partition);
+        }
+        if self.result_limit.is_exceeded(cx) {
+            self.limit_results(cx);
         }
         if self.next_eviction.is_none() && self.recent_bytes > 0 {
             self.next_eviction = Some(now.plus_ms(EVICTION_MS));

@@ -10,12 +10,12 @@
 //! (`results.rs`), because it must stop a first attempt that arrives much later. So is the result
 //! of a delete at `local`, which two replicas may submit without knowing of each other.
 
-use std::collections::VecDeque;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::env::Env;
 use super::unchanged::replies::with_values;
 use crate::api::RequestId;
 use crate::bounds::Bound;
@@ -25,12 +25,11 @@ use crate::limits::LOG_RECENT_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::shard::protocol::consensus::{EntryId, Head, LogEntry};
 use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem, encode};
+use crate::shard::replica::{Category, ChargedQueue, HeapBytes};
 use crate::time::{Hlc, Mono};
 
 /// The memory that an entry's results take besides their encoding, in bytes.
 const OVERHEAD_BYTES: usize = 96;
-/// The entries for which an idle log keeps room.
-const IDLE_CAPACITY: usize = 4;
 
 /// The key of the item that carries an entry's results.
 static KEY: LazyLock<Key> = LazyLock::new(|| Key::at(Token(0), RESULT_BUCKET, Bytes::new()));
@@ -42,7 +41,7 @@ pub(super) type Replies = SmallVec<[(RequestId, Bytes); 1]>;
 #[derive(Debug, Default)]
 pub(super) struct RecentResults {
     /// Oldest first.
-    entries: VecDeque<CachedReplies>,
+    entries: ChargedQueue<CachedReplies>,
     bytes: usize,
     /// The newest entry that was taken in.
     last: Option<EntryId>,
@@ -59,13 +58,19 @@ struct CachedReplies {
     expiry: Mono,
 }
 
+impl HeapBytes for CachedReplies {
+    fn heap_bytes(&self) -> usize {
+        self.payload.len()
+    }
+}
+
 impl RecentResults {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Takes in a decided entry.
-    pub(super) fn learn(&mut self, entry: &LogEntry, now: Mono) {
+    pub(super) fn learn(&mut self, entry: &LogEntry, env: &Env<'_, '_>) {
         let Head { id, parent, window, .. } = &entry.head;
         if self.last.as_ref().is_some_and(|last| {
             last.index > id.index || last.index == id.index && last.ballot == id.ballot
@@ -84,8 +89,9 @@ impl RecentResults {
         self.last = Some(*id);
         if let Some(payload) = payload {
             self.bytes += OVERHEAD_BYTES + payload.len();
-            let expiry = now.plus_ms(Bound::LogRecentMs.get());
-            self.entries.push_back(CachedReplies { payload, newest_ms: window.newest_ms, expiry });
+            let expiry = env.now().plus_ms(Bound::LogRecentMs.get());
+            let cached = CachedReplies { payload, newest_ms: window.newest_ms, expiry };
+            self.entries.push_back(env.cx.meter(Category::RecentResults), cached);
         }
     }
 
@@ -124,9 +130,6 @@ impl RecentResults {
             sometimes!("a result that was only in memory expired", !is_crowded);
             self.bytes -= OVERHEAD_BYTES + cached.payload.len();
             self.forgotten_ms = self.forgotten_ms.max(cached.newest_ms);
-        }
-        if self.entries.is_empty() {
-            self.entries.shrink_to(IDLE_CAPACITY);
         }
     }
 }

@@ -20,8 +20,12 @@
 //!
 //! Old results are deleted only when the partition is next written. Until then the result of a
 //! `GETDEL` or `GETSET` still contains the old value.
+//!
+//! To save memory, a replica may drop a record before the log does (`result_limit.rs`). It keeps
+//! how new the ids in it were, just as the log would, and its next entry deletes the record. Of a
+//! large reply it may also keep only the id. In both cases a retry is answered as unknown.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -41,12 +45,15 @@ use crate::shard::protocol::consensus::{Head, Job, Task, Window};
 use crate::shard::protocol::steps::RequestName;
 use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem, encode};
 use crate::shard::replica::clocks::Lateness;
+use crate::shard::replica::{Category, ChargedMap, ChargedQueue, HeapBytes, Meter};
 use crate::time::{Mono, Now};
 
-/// The memory that a result takes besides its reply, in bytes.
+/// What a result counts besides its reply towards the size of the records, in bytes.
 const RESULT_OVERHEAD_BYTES: usize = 200;
+/// A reply of more bytes may be dropped from memory before its id.
+const SMALL_REPLY_BYTES_MAX: usize = 512;
 /// Records that one entry deletes at most.
-const EVICTIONS_MAX: usize = 16;
+const EVICTIONS_MAX: u64 = 16;
 /// An id that leads the clock by more than this many milliseconds says nothing about time.
 const ID_LEAD_MS_MAX: u64 = 60_000;
 /// How long a coordinator may retry a write, in milliseconds.
@@ -65,6 +72,9 @@ struct StoredResult {
     fingerprint: u64,
     /// The encoded reply.
     reply: Bytes,
+    /// Set if the reply was dropped from memory: whether its request has written.
+    #[serde(skip)]
+    dropped: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,11 +93,17 @@ enum Kind {
 #[derive(Debug, Default)]
 pub(super) struct ResultCache {
     actor: Actor,
-    /// The number of the first of `records`.
+    /// The number of the first of `records`. Earlier ones are deleted, or were dropped from memory.
     first: u64,
-    records: VecDeque<Cached>,
-    results: Results,
+    records: ChargedQueue<Cached>,
+    results: ChargedMap<ResultKey, StoredResult>,
+    /// The stored size of `records`.
     bytes: usize,
+    /// The large replies that are still in memory, the oldest first, and their bytes.
+    large_replies: ChargedQueue<LargeReply>,
+    large_reply_bytes: usize,
+    /// The records that were dropped from memory held ids up to this time.
+    dropped_ms: u64,
     /// Ids up to this time may have been in a corrupt record.
     gap_ms: u64,
     /// When a corrupt record was found or `forgotten_ms` was corrected. It is kept for as long as a
@@ -101,11 +117,19 @@ pub(super) struct ResultCache {
 
 #[derive(Debug)]
 struct Cached {
-    result_keys: Vec<ResultKey>,
+    result_keys: Box<[ResultKey]>,
     bytes: usize,
     /// When the record was loaded. Its age is measured from there, so that no wall clock can
     /// shorten it.
     since: Mono,
+}
+
+#[derive(Debug)]
+struct LargeReply {
+    result_key: ResultKey,
+    /// The number of its record.
+    record: u64,
+    bytes: usize,
 }
 
 /// The results that one round looks up and adds.
@@ -123,13 +147,80 @@ pub(super) struct RoundResults<'a> {
 }
 
 impl Cached {
-    /// Whether the record is old enough to be deleted. An id from the future stays while it may be
-    /// retried, because forgetting it would make the outcome of every other retry unknown.
+    /// Whether the record is old enough to be deleted.
     fn has_expired(&self, now: Now, is_crowded: bool) -> bool {
         let age_ms = now.mono.ms_since(self.since);
-        let is_of_future = |&(id, _): &ResultKey| is_ahead(id, now.unix_ms, 0);
         (age_ms >= Bound::LogResultMs.get() || is_crowded && age_ms >= LOG_RESULT_MS_MIN)
-            && (age_ms > RETRY_MS_MAX || !self.result_keys.iter().any(is_of_future))
+            && !self.awaits_retry_from_future(now)
+    }
+
+    fn may_be_retried(&self, now: Now) -> bool {
+        now.mono.ms_since(self.since) <= RETRY_MS_MAX
+    }
+
+    /// An id from the future stays while it may be retried, because forgetting it would make the
+    /// outcome of every other retry unknown.
+    fn awaits_retry_from_future(&self, now: Now) -> bool {
+        let is_of_future = |&(id, _): &ResultKey| is_ahead(id, now.unix_ms, 0);
+        self.may_be_retried(now) && self.result_keys.iter().any(is_of_future)
+    }
+
+    /// Whether the record is corrupt, and the next leader must find that too.
+    fn is_recent_gap(&self, now: Now) -> bool {
+        self.may_be_retried(now) && self.result_keys.is_empty()
+    }
+
+    /// Whether the record may be dropped from memory. Nothing would stop the retry of an id without
+    /// a time, so such an id stays for as long as a crowded log keeps it.
+    fn may_be_dropped(&self, now: Now) -> bool {
+        let is_dated = |(id, _): &ResultKey| id.created_ms().is_some();
+        !self.is_recent_gap(now)
+            && !self.awaits_retry_from_future(now)
+            && (self.has_expired(now, true) || self.result_keys.iter().all(is_dated))
+    }
+
+    /// The time up to which ids count as forgotten when the record is gone.
+    fn newest_ms(&self, now: Now) -> u64 {
+        let latest_ms = now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
+        let may_be_retried = self.may_be_retried(now);
+        let times = self.result_keys.iter().filter_map(|&(id, _)| {
+            id.created_ms().filter(|&ms| ms <= latest_ms || may_be_retried && !id.is_given())
+        });
+        times.max().unwrap_or(0)
+    }
+}
+
+impl StoredResult {
+    fn new(kind: Kind, fingerprint: u64, reply: Bytes) -> Self {
+        Self { kind, fingerprint, reply, dropped: None }
+    }
+
+    /// The reply to a retry.
+    fn reply(&self, id: RequestId) -> Reply {
+        if self.dropped.is_some() { results_dropped(id) } else { decode(&self.reply, id) }
+    }
+
+    fn has_written(&self, id: RequestId) -> bool {
+        self.kind == Kind::Spanning
+            || self.dropped.unwrap_or_else(|| decode(&self.reply, id).has_written())
+    }
+}
+
+impl HeapBytes for StoredResult {
+    fn heap_bytes(&self) -> usize {
+        self.reply.len()
+    }
+}
+
+impl HeapBytes for Cached {
+    fn heap_bytes(&self) -> usize {
+        size_of_val(&*self.result_keys)
+    }
+}
+
+impl HeapBytes for LargeReply {
+    fn heap_bytes(&self) -> usize {
+        0
     }
 }
 
@@ -147,12 +238,7 @@ impl ResultCache {
         self.lateness = env.cx.clocks.lateness(env.cx.own_now);
         self.recent_gap.take_if(|since| env.now().ms_since(*since) > RETRY_MS_MAX);
         while self.first < window.oldest {
-            let cached = self.records.pop_front().expect("the cache reaches the oldest record");
-            for result_key in &cached.result_keys {
-                self.results.remove(result_key);
-            }
-            self.bytes -= cached.bytes;
-            self.first += 1;
+            self.pop();
         }
         while self.next_number() < window.next {
             let found: Option<Results> = match env.fetch(&self.key(env, self.next_number()), true) {
@@ -171,7 +257,7 @@ impl ResultCache {
                 self.gap_ms = window.newest_ms.max(env.cx.own_now.unix_ms);
                 self.recent_gap = Some(env.now());
             }
-            self.push(found.unwrap_or_default(), env.now());
+            self.push(env.cx.meter(Category::Results), found.unwrap_or_default(), env.now());
         }
         self.correction.take_if(|(wrong, _)| {
             (wrong.forgotten_ms, wrong.oldest) != (window.forgotten_ms, window.oldest)
@@ -190,13 +276,14 @@ impl ResultCache {
             let present_ms = now.unix_ms.max(newest_ms.unwrap_or(0));
             self.correction = Some((*window, present_ms));
             self.gap_ms = self.gap_ms.min(present_ms);
+            self.dropped_ms = self.dropped_ms.min(present_ms);
             self.recent_gap = Some(now.mono);
         }
     }
 
-    /// Records that were deleted held ids up to this time.
+    /// Records that were deleted or dropped held ids up to this time.
     fn forgotten_ms(&self, window: &Window) -> u64 {
-        self.correction.map_or(window.forgotten_ms, |(_, right_ms)| right_ms)
+        self.correction.map_or(window.forgotten_ms, |(_, right_ms)| right_ms).max(self.dropped_ms)
     }
 
     /// Adds the results of an entry to it, deletes old records, and returns the new window.
@@ -213,20 +300,18 @@ impl ResultCache {
         let bytes_max = env.cx.memory.result_bytes();
         let fair = bytes_max / usize::from(env.quorums.partitions);
         let share = bytes_max.saturating_sub(others).max(fair);
-        for cached in self.records.iter().take(EVICTIONS_MAX) {
-            let may_be_retried = env.now().ms_since(cached.since) <= RETRY_MS_MAX;
-            // The next leader must find a corrupt record too.
-            if bytes <= bytes_max && !cached.has_expired(env.cx.own_now, bytes > share)
-                || may_be_retried && cached.result_keys.is_empty()
+        let (now, evictions_end) = (env.cx.own_now, window.oldest + EVICTIONS_MAX);
+        while window.oldest < self.first.min(evictions_end) {
+            write_record(workspace, &self.key(env, window.oldest), None);
+            window.oldest += 1;
+        }
+        for (cached, _) in self.records.iter().zip(window.oldest..evictions_end) {
+            if bytes <= bytes_max && !cached.has_expired(now, bytes > share)
+                || cached.is_recent_gap(now)
             {
                 break;
             }
-            let latest_ms = env.cx.own_now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
-            let times = cached.result_keys.iter().filter_map(|&(id, _)| {
-                id.created_ms().filter(|&ms| ms <= latest_ms || may_be_retried && !id.is_given())
-            });
-            let times = times.chain([self.gap_ms]);
-            window.forgotten_ms = times.fold(window.forgotten_ms, u64::max);
+            window.forgotten_ms = window.forgotten_ms.max(cached.newest_ms(now)).max(self.gap_ms);
             write_record(workspace, &self.key(env, window.oldest), None);
             sometimes!("a log dropped a stored result");
             window.oldest += 1;
@@ -248,16 +333,65 @@ impl ResultCache {
         self.first + self.records.len() as u64
     }
 
-    fn push(&mut self, results: Results, since: Mono) {
+    fn push(&mut self, meter: &Meter, results: Results, since: Mono) {
         let sizes = results.values().map(|result| RESULT_OVERHEAD_BYTES + result.reply.len());
         let bytes = RESULT_OVERHEAD_BYTES + sizes.sum::<usize>();
+        let (record, result_keys) = (self.next_number(), results.keys().copied().collect());
         self.bytes += bytes;
-        self.records.push_back(Cached {
-            result_keys: results.keys().copied().collect(),
-            bytes,
-            since,
-        });
-        self.results.extend(results);
+        self.records.push_back(meter, Cached { result_keys, bytes, since });
+        for (result_key, result) in results {
+            let bytes = result.reply.len();
+            if bytes > SMALL_REPLY_BYTES_MAX {
+                self.large_replies.push_back(meter, LargeReply { result_key, record, bytes });
+                self.large_reply_bytes += bytes;
+            }
+            self.results.insert(meter, result_key, result);
+        }
+    }
+
+    /// Removes the oldest record.
+    fn pop(&mut self) -> Cached {
+        let cached = self.records.pop_front().expect("the cache reaches the oldest record");
+        for result_key in &cached.result_keys {
+            self.results.remove(result_key);
+        }
+        while let Some(large) = self.large_replies.pop_front_if(|it| it.record == self.first) {
+            self.large_reply_bytes -= large.bytes;
+        }
+        self.bytes -= cached.bytes;
+        self.first += 1;
+        cached
+    }
+
+    /// When the oldest record was loaded, if it may be dropped from memory.
+    pub(super) fn oldest_droppable_record(&self, now: Now) -> Option<Mono> {
+        self.records.front().filter(|cached| cached.may_be_dropped(now)).map(|cached| cached.since)
+    }
+
+    pub(super) fn drop_record(&mut self, now: Now) {
+        let newest_ms = self.pop().newest_ms(now);
+        self.dropped_ms = self.dropped_ms.max(newest_ms).max(self.gap_ms);
+    }
+
+    pub(super) fn large_reply_bytes(&self) -> usize {
+        self.large_reply_bytes
+    }
+
+    /// When the oldest large reply was loaded.
+    pub(super) fn oldest_large_reply(&self) -> Option<Mono> {
+        let index = usize::try_from(self.large_replies.front()?.record - self.first).ok()?;
+        Some(self.records[index].since)
+    }
+
+    /// Drops that reply, and keeps its id.
+    pub(super) fn drop_large_reply(&mut self, meter: &Meter) {
+        let Some(large) = self.large_replies.pop_front() else { return };
+        self.large_reply_bytes -= large.bytes;
+        if let Some(result) = self.results.remove(&large.result_key) {
+            let dropped = Some(result.has_written(large.result_key.0));
+            let result = StoredResult { reply: Bytes::new(), dropped, ..result };
+            self.results.insert(meter, large.result_key, result);
+        }
     }
 
     fn of_id<'a>(
@@ -320,7 +454,7 @@ impl<'a> RoundResults<'a> {
             };
             sometimes!("a retry through the log returned the first result", is_same);
             let reused = || Reply::Fault(Fault::RequestIdReused { request_id: id });
-            return Some(if is_same { decode(&other.reply, id) } else { reused() });
+            return Some(if is_same { other.reply(id) } else { reused() });
         }
         if job.is_retry || self.may_be_overtaken(id) { self.unrecorded_reply(id) } else { None }
     }
@@ -341,7 +475,7 @@ impl<'a> RoundResults<'a> {
             Some((_, result))
                 if result.kind == Kind::Fenced || result.fingerprint == fingerprint =>
             {
-                Some(decode(&result.reply, id))
+                Some(result.reply(id))
             }
             Some(_) => Some(Reply::Fault(Fault::RequestIdReused { request_id: id })),
             None if is_retry => self.unrecorded_reply(id),
@@ -353,8 +487,7 @@ impl<'a> RoundResults<'a> {
     pub(super) fn remember_step(&mut self, request: RequestName, reply: Bytes) {
         let RequestName { id, token, fingerprint, is_retry } = request;
         if id.is_given() || is_retry || is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX) {
-            self.fresh
-                .insert((id, token), StoredResult { kind: Kind::Spanning, fingerprint, reply });
+            self.fresh.insert((id, token), StoredResult::new(Kind::Spanning, fingerprint, reply));
         } else {
             self.carried.push((id, reply));
         }
@@ -368,8 +501,7 @@ impl<'a> RoundResults<'a> {
         }
         (self.may_have_dropped(id) == Some(true)).then(|| {
             sometimes!("a request was older than the results of its log");
-            let detail = Subcode::ResultsDropped.to_string();
-            Reply::Fault(Fault::OutcomeUnknown { request_id: id, detail })
+            results_dropped(id)
         })
     }
 
@@ -380,18 +512,14 @@ impl<'a> RoundResults<'a> {
             *of == token || matches!(result.kind, Kind::Batch | Kind::Spanning)
         };
         let recorded = self.cache.of_id(&self.fresh, id).find(is_meant);
-        let has_committed = recorded.is_some_and(|(_, result)| result.kind == Kind::Spanning);
-        let found =
-            recorded.map(|(_, result)| decode(&result.reply, id)).or_else(|| self.in_memory(id));
-        let (known, detail) = match found {
-            Some(reply) if reply.has_written() || has_committed => {
-                (Known::Applied, "the log holds its result")
-            }
-            Some(_) => (Known::NotApplied, "it changed nothing, and no retry of it will"),
+        let has_written = recorded.map(|(_, result)| result.has_written(id));
+        let (known, detail) = match has_written.or_else(|| Some(self.in_memory(id)?.has_written()))
+        {
+            Some(true) => (Known::Applied, "the log holds its result"),
+            Some(false) => (Known::NotApplied, "it changed nothing, and no retry of it will"),
             None if self.may_have_dropped(id) == Some(false) => {
                 let reply = Reply::Fault(Fault::RequestIdRefused { request_id: id }).to_stored();
-                self.fresh
-                    .insert(result_key, StoredResult { kind: Kind::Fenced, fingerprint: 0, reply });
+                self.fresh.insert(result_key, StoredResult::new(Kind::Fenced, 0, reply));
                 (Known::NotApplied, "no replica knows of it, and none will take it any more")
             }
             None => (Known::Unknown, "no replica knows of it, but some may have forgotten it"),
@@ -416,7 +544,7 @@ impl<'a> RoundResults<'a> {
         // A coordinator acts on one reply only, so its retry gets the complete reply.
         let for_retries = commands::reply_for_retries(command, reply).filter(|_| id.is_given());
         let reply = for_retries.as_ref().unwrap_or(reply).to_stored();
-        let result = StoredResult { kind: kind(command), fingerprint: fingerprint(command), reply };
+        let result = StoredResult::new(kind(command), fingerprint(command), reply);
         self.fresh.insert(result_key(id, command), result);
     }
 
@@ -474,6 +602,10 @@ pub(super) fn requests_in(item: &ReplicaItem) -> Vec<(Dot, RequestId)> {
         Some((written.dot, id))
     });
     written.collect()
+}
+
+fn results_dropped(request_id: RequestId) -> Reply {
+    Reply::Fault(Fault::OutcomeUnknown { request_id, detail: Subcode::ResultsDropped.to_string() })
 }
 
 fn decode(reply: &[u8], request_id: RequestId) -> Reply {
@@ -568,7 +700,7 @@ mod tests {
     fn a_record_with_an_id_from_the_future_stays_while_it_may_be_retried() {
         let unix_ms = 1_800_000_000_000;
         let has_expired = |lead_ms, age_ms| {
-            let result_keys = vec![(RequestId::of_node(unix_ms + lead_ms, 7), Token(0))];
+            let result_keys = [(RequestId::of_node(unix_ms + lead_ms, 7), Token(0))].into();
             let cached = Cached { result_keys, bytes: 0, since: Mono::default() };
             cached.has_expired(Now { mono: cached.since.plus_ms(age_ms), unix_ms }, true)
         };

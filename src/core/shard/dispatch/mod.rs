@@ -43,8 +43,8 @@ use crate::shard::features::freshness::{Reporter, Rounds};
 use crate::shard::features::{Bootstrap, Evictor, Notifier, Redis, changes, redis};
 use crate::shard::protocol::{Counters, Input, Output, Recovered, Seq, ShardId, Ticket};
 use crate::shard::replica::{
-    Clocks, Duty, Forwards, MemoryBudget, MemoryUse, Partition, Partitions, RepairSchedule,
-    RequestTable, Table,
+    Category, Clocks, Duty, Forwards, MemoryBudget, MemoryUse, Partition, Partitions,
+    RepairSchedule, RequestTable, Table,
 };
 use crate::shard::replication::anti_entropy::{Divergence, SyncConfig};
 use crate::shard::replication::hints::{HintBytes, HintsHeld};
@@ -96,9 +96,11 @@ impl Shard {
             [REQUESTS_REMEMBERED, FORWARDED_DEDUP_MAX].map(|all| all / usize::from(shards));
         let (ring, rebuilds) = (Ring::new(&mut recovered), Rebuilds::new(&mut recovered));
         let flushes = UnfinishedFlushes::new(&mut recovered);
-        let requests = RequestTable::new(lasting, forwarded, &mut recovered);
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut partitions = Partitions::new(shard.0, shards);
+        let account = partitions.account.clone();
+        let meter = account[Category::RequestIds].clone();
+        let requests = RequestTable::new(meter, lasting, forwarded, &mut recovered);
         partitions.newest_timestamp = recovered.hlc;
         for (token, expiry_ms) in recovered.expiring {
             partitions.expiring.schedule_expiry(token, expiry_ms);
@@ -142,7 +144,7 @@ impl Shard {
             hints: Hints::new(hint_bytes.0 / u64::from(shards)),
             ring,
             consensus: Consensus::default(),
-            redis: Redis::new(shards),
+            redis: Redis::new(shards, &account),
             evictor: Evictor::default(),
             flushes,
             sweeper: Sweeper::default(),
@@ -338,16 +340,18 @@ impl Shard {
 
     /// The memory that the shard uses besides its table. O(members).
     pub(crate) fn memory_use(&self) -> MemoryUse {
-        let remembered = self.shared.requests.memory_bytes()
-            + self.features.consensus.result_bytes()
+        let bytes = |category| self.shared.partitions.account[category].bytes();
+        let remembered = bytes(Category::RequestIds)
+            + bytes(Category::Results)
+            + bytes(Category::RecentResults)
             + self.features.consensus.page_cache.memory_bytes()
             + self.shared.partitions.chunked.counts.memory_bytes()
-            + self.features.redis.script_bytes()
+            + bytes(Category::Scripts)
             + self.features.redis.tracking.as_ref().map_or(0, |tracking| tracking.memory_bytes())
             + self.features.observers.notifier.memory_bytes()
             + self.features.observers.journal.memory_bytes()
             + self.features.hints.memory_bytes();
-        let queued = self.features.disk_queue.memory_bytes();
+        let queued = self.features.disk_queue.memory_bytes() + bytes(Category::DotLogs);
         MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered, queued }
     }
 

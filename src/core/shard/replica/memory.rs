@@ -9,8 +9,8 @@ use crate::limits::{
     REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX, SNAPSHOT_BYTES_MAX, TRACKING_BYTES_MAX,
 };
 
-/// The memory of a remembered request id, in bytes.
-pub(crate) const REQUEST_BYTES: usize = 128;
+/// The usual memory of a remembered request id, in bytes.
+const REQUEST_BYTES: usize = 128;
 
 /// Each table gets at most one part in this many of the shard's budget.
 const REQUESTS_SHARE: usize = 8;
@@ -39,7 +39,7 @@ pub(crate) struct MemoryUse {
     pub(crate) schedule: usize,
     /// Request ids, results for retries, caches, the journal and the list of hints.
     pub(crate) remembered: usize,
-    /// The writes that wait for the disk.
+    /// The writes that wait for the disk, and the dot logs.
     pub(crate) queued: usize,
 }
 
@@ -131,7 +131,8 @@ mod tests {
                 Stamp { id, at_ms: 0, dot, fingerprint, existed: false, in_logged_batch: false };
             shard.shared.requests.insert(Token(seq), stamp, Now::default());
         }
-        assert_eq!(shard.memory_use().remembered, BUDGET / REQUESTS_SHARE);
+        let share = BUDGET / REQUESTS_SHARE;
+        assert!((share..share * 4 / 3).contains(&shard.memory_use().remembered));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Layer 3: what one replica stores and knows. Nothing here sends a message.
 
+mod account;
+pub(crate) mod charged;
 pub(crate) mod clocks;
 mod forgotten;
 pub(crate) mod forwards;
@@ -14,6 +16,8 @@ mod stored_vote;
 mod table;
 mod write_clock;
 
+pub use account::{Account, Category, Charge, Meter};
+pub(crate) use charged::{ChargedMap, ChargedQueue, HeapBytes};
 pub(crate) use clocks::Clocks;
 pub(crate) use forwards::Forwards;
 pub(crate) use memory::{MemoryBudget, MemoryUse};

@@ -12,14 +12,13 @@
 //! too many others of that kind have followed. The log may be replayed much later, and that must
 //! not resurrect keys that were deleted meanwhile.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
 use bytes::BytesMut;
 
+use super::account::Meter;
+use super::charged::{ChargedMap, ChargedQueue, HeapBytes};
 use super::forgotten::ForgottenIds;
-use super::memory::REQUEST_BYTES;
 use super::table::Record;
 use crate::api::{self, BatchKind, Fault, Request, RequestId, SEVERAL_KEYS};
 use crate::bounds::Bound;
@@ -48,7 +47,7 @@ pub(crate) struct WriteIdentity {
 pub(crate) struct RequestTable {
     /// Keyed by id, token and fingerprint: a batch has one id for several keys, and a logged batch
     /// may share its id with another request.
-    known: BTreeMap<EntryKey, AppliedWrite>,
+    known: ChargedMap<EntryKey, AppliedWrite>,
     /// Eviction order of requests that clients may retry.
     given: EvictionQueue,
     /// Eviction order of parts that a batch replay may resend.
@@ -56,9 +55,9 @@ pub(crate) struct RequestTable {
     /// Eviction order of requests that only their coordinator can retry.
     forwarded: EvictionQueue,
     /// Fenced requests, which this replica will no longer coordinate.
-    refused: BTreeMap<PackedId, FencedRequest>,
+    refused: ChargedMap<PackedId, FencedRequest>,
     /// When each fence may be dropped, earliest first.
-    refused_order: VecDeque<(Mono, PackedId)>,
+    refused_order: ChargedQueue<(Mono, PackedId)>,
     /// The ids that may have been applied although they are not in the table.
     pub(crate) forgotten: ForgottenIds,
     /// Only an id made after this Unix time, in milliseconds, can be fenced. Unlike `forgotten` it
@@ -66,13 +65,14 @@ pub(crate) struct RequestTable {
     forgotten_ms: u64,
     /// State recovered from the WAL, held until the first view supplies the current time.
     recovered: Recovered,
+    meter: Meter,
 }
 
 /// The eviction queue for one kind of request.
 #[derive(Debug, Default)]
 struct EvictionQueue {
     /// When each entry was added, earliest first.
-    order: VecDeque<(Mono, EntryKey)>,
+    order: ChargedQueue<(Mono, EntryKey)>,
     max: usize,
     /// The age at which an entry expires; `None` = never.
     memory_ms: Option<u64>,
@@ -156,7 +156,12 @@ impl EvictionQueue {
 impl RequestTable {
     /// Creates a table for `max` client requests, `max` logged batch keys and `forwarded` forwarded
     /// writes, seeded from the WAL.
-    pub(crate) fn new(max: usize, forwarded: usize, recovered: &mut Recovered) -> Self {
+    pub(crate) fn new(
+        meter: Meter,
+        max: usize,
+        forwarded: usize,
+        recovered: &mut Recovered,
+    ) -> Self {
         let stamps = mem::take(&mut recovered.stamps);
         let refused = mem::take(&mut recovered.refused);
         let (is_complete, hlc) = (recovered.is_complete, recovered.hlc);
@@ -166,6 +171,7 @@ impl RequestTable {
             forwarded: EvictionQueue::new(Bound::ForwardedIdMs),
             forgotten_ms: u64::MAX,
             recovered,
+            meter,
             ..Self::default()
         };
         table.limit(max, forwarded);
@@ -182,11 +188,6 @@ impl RequestTable {
         for (queue, max) in limits {
             queue.max = max.max(1);
         }
-    }
-
-    /// The approximate memory use, in bytes.
-    pub(crate) fn memory_bytes(&self) -> usize {
-        (self.known.len() + self.refused.len()) * REQUEST_BYTES
     }
 
     /// Loads the state recovered from the WAL, once. Returns the newest timestamp in it.
@@ -316,8 +317,9 @@ impl RequestTable {
             expired.extend(self.refused.remove(&packed_id));
         }
         if let Some(packed_id) = refusal.packed_id() {
-            self.refused_order.push_back((now.mono.plus_ms(Bound::RequestIdMs.get()), packed_id));
-            self.refused.insert(packed_id, refusal);
+            let until = now.mono.plus_ms(Bound::RequestIdMs.get());
+            self.refused_order.push_back(&self.meter, (until, packed_id));
+            self.refused.insert(&self.meter, packed_id, refusal);
         }
         expired
     }
@@ -346,9 +348,8 @@ impl RequestTable {
             self.forgotten_ms = self.forgotten_ms.max(id.unix_ms().unwrap_or(0));
         }
         let known = (packed_id(stamp.id, token), stamp.fingerprint);
-        if let Entry::Vacant(vacant) = self.known.entry(known) {
-            vacant.insert(AppliedWrite::of(&stamp));
-            queue.order.push_back((now.mono, known));
+        if self.known.insert_new(&self.meter, known, AppliedWrite::of(&stamp)) {
+            queue.order.push_back(&self.meter, (now.mono, known));
         }
     }
 
@@ -392,6 +393,18 @@ impl RequestTable {
             PriorAttempt::Done(stamp) => Some(stamp),
             PriorAttempt::Never | PriorAttempt::Other | PriorAttempt::Refused => None,
         }
+    }
+}
+
+impl HeapBytes for AppliedWrite {
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+}
+
+impl HeapBytes for FencedRequest {
+    fn heap_bytes(&self) -> usize {
+        self.0.bytes.len()
     }
 }
 
@@ -504,7 +517,7 @@ mod tests {
 
     #[test]
     fn a_request_is_known_by_its_id_and_key_and_the_first_event_stays() {
-        let mut recent = RequestTable::new(10, 1, &mut Recovered::default());
+        let mut recent = RequestTable::new(Meter::default(), 10, 1, &mut Recovered::default());
         let (key, other) = (Token(1), Token(2));
         recent.insert(key, stamp(9, 1), at(Mono(0)));
         recent.insert(key, stamp(9, 2), at(Mono(0)));
@@ -527,7 +540,7 @@ mod tests {
 
     #[test]
     fn a_logged_batch_is_remembered_beside_another_request_with_its_id() {
-        let mut recent = RequestTable::new(10, 1, &mut Recovered::default());
+        let mut recent = RequestTable::new(Meter::default(), 10, 1, &mut Recovered::default());
         let in_logged_batch = Stamp { fingerprint: 6, in_logged_batch: true, ..stamp(9, 3) };
         recent.insert(Token(1), stamp(9, 1), at(Mono(0)));
         assert!(recent.is_news(Token(1), &in_logged_batch));
@@ -540,7 +553,7 @@ mod tests {
 
     #[test]
     fn a_part_of_a_logged_batch_outlasts_any_outage_until_the_table_is_full() {
-        let mut recent = RequestTable::new(2, 1, &mut Recovered::default());
+        let mut recent = RequestTable::new(Meter::default(), 2, 1, &mut Recovered::default());
         let part = |id| Stamp { in_logged_batch: true, ..stamp(id, 1) };
         let next_year = at(Mono(0).plus_ms(365 * 86_400_000));
         recent.insert(Token(1), part(1), at(Mono(0)));
@@ -552,7 +565,7 @@ mod tests {
 
     #[test]
     fn forwarded_ids_do_not_evict_client_ids() {
-        let mut recent = RequestTable::new(1, 1, &mut Recovered::default());
+        let mut recent = RequestTable::new(Meter::default(), 1, 1, &mut Recovered::default());
         recent.insert(Token(1), stamp(9, 1), at(Mono(0)));
         for number in [1, 2] {
             let id = RequestId::of_node(77, number);
@@ -572,7 +585,7 @@ mod tests {
     fn requests_are_evicted_by_age_and_by_count() {
         let stamps = vec![(Token(1), stamp(1, 1))];
         let mut recovered = Recovered { stamps, ..Recovered::default() };
-        let mut recent = RequestTable::new(2, 1, &mut recovered);
+        let mut recent = RequestTable::new(Meter::default(), 2, 1, &mut recovered);
         recent.recover(Now::default());
         recent.insert(Token(1), stamp(2, 2), at(Mono(0).plus_ms(1)));
         recent.insert(Token(1), stamp(3, 3), at(Mono(0).plus_ms(2)));
@@ -586,7 +599,7 @@ mod tests {
 
     #[test]
     fn after_a_restart_only_the_ids_that_a_compaction_may_have_dropped_are_forgotten() {
-        let mut recent = RequestTable::new(10, 1, &mut Recovered::default());
+        let mut recent = RequestTable::new(Meter::default(), 10, 1, &mut Recovered::default());
         let now = at(Mono(0).plus_ms(REQUEST_MEMORY_MS + 5_000));
         recent.recover(now);
         let is_forgotten = |ms| recent.forgotten.covers(RequestId::of_time(ms, 1), now);
@@ -596,7 +609,7 @@ mod tests {
     #[test]
     fn more_ids_can_be_fenced_once_old_fences_expire() {
         let mut recovered = Recovered { is_complete: true, ..Recovered::default() };
-        let mut recent = RequestTable::new(2, 1, &mut recovered);
+        let mut recent = RequestTable::new(Meter::default(), 2, 1, &mut recovered);
         recent.recover(Now::default());
         let (key, id) = (Key::plain("k"), RequestId::of_time(1_000, 1));
         for id in (0..REFUSAL_RECORDS_MAX).zip(1..).map(|(_, id)| RequestId(id)) {

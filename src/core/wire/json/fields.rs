@@ -11,13 +11,13 @@ use std::fmt;
 
 use bytes::Bytes;
 use serde::Deserialize;
-use serde::de::{Error, MapAccess, Visitor};
+use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::text;
 use crate::api::{Consistency, Expiry, Fault, OnlyIf, RequestId, TTL_WORDS};
 use crate::causality::SessionToken;
-use crate::limits::TIMEOUT_MS_MAX;
+use crate::limits::{COMMAND_KEYS_MAX, TIMEOUT_MS_MAX};
 use crate::wire::check::{self, from_base64};
 
 /// Every field that a request may have.
@@ -239,7 +239,7 @@ impl<'a> Fields<'a> {
 
     /// A list with unparsed elements; `None` if it is missing or not a list.
     pub(super) fn list(&self, field: Field) -> Option<Vec<&'a RawValue>> {
-        self.raw(field).and_then(|raw| serde_json::from_str(raw).ok())
+        self.raw(field).and_then(|raw| serde_json::from_str(raw).ok()).map(|List(items)| items)
     }
 
     /// The request's consistency level, if given.
@@ -369,6 +369,31 @@ impl<'de> Deserialize<'de> for Text<'de> {
             }
         }
         deserializer.deserialize_str(TextVisitor)
+    }
+}
+
+/// The elements of an array. One that is too long for any command keeps only one element too many.
+struct List<'a>(Vec<&'a RawValue>);
+
+impl<'de> Deserialize<'de> for List<'de> {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct ListVisitor;
+        impl<'de> Visitor<'de> for ListVisitor {
+            type Value = List<'de>;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an array")
+            }
+            fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
+                let mut items = Vec::new();
+                while items.len() <= COMMAND_KEYS_MAX {
+                    let Some(item) = array.next_element()? else { return Ok(List(items)) };
+                    items.push(item);
+                }
+                while array.next_element::<IgnoredAny>()?.is_some() {}
+                Ok(List(items))
+            }
+        }
+        deserializer.deserialize_seq(ListVisitor)
     }
 }
 

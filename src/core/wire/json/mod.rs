@@ -19,6 +19,7 @@ pub use control::{ControlAnswer, ControlCall, ControlRequest};
 pub(super) use reply::{Answer, encode, put_refusal};
 pub(super) use top::bucket_names;
 
+use super::allowance::Allowance;
 use super::call::{self, Call};
 use crate::api::{Fault, Session};
 use crate::limits::{JSON_LINE_BYTES_EXTRA, UNAUTHENTICATED_BYTES_MAX};
@@ -59,7 +60,12 @@ impl Decoder {
         is_partial
     }
 
-    pub(super) fn next(&mut self, buffer: &mut BytesMut, session: &mut Session) -> Option<Call> {
+    pub(super) fn next(
+        &mut self,
+        buffer: &mut BytesMut,
+        session: &mut Session,
+        allowance: &Allowance,
+    ) -> Option<Call> {
         let line_bytes_max = if session.access.is_authenticated() {
             self.line_bytes_max
         } else {
@@ -85,7 +91,7 @@ impl Decoder {
             );
             return Some(refuse(self.refused.take().unwrap_or(Fault::BadRequest { text })));
         }
-        Some(request::parse(&line, self.value_bytes_max, session))
+        Some(request::parse(&line, self.value_bytes_max, session, allowance))
     }
 }
 

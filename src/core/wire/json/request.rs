@@ -31,6 +31,7 @@ use crate::limits::{
     BATCH_KEYS_MAX, CHANGE_TIMEOUT_MS, COMMAND_KEYS_MAX, JSON_DEPTH_MAX, KEYS_LIMIT_DEFAULT,
     PAGE_KEYS_MAX, SUMMARY_THRESHOLD_BYTES, VERIFY_TIMEOUT_MS,
 };
+use crate::wire::allowance::Allowance;
 use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Duplicates};
 use crate::wire::diagnostics::{AuditEvent, Excerpt};
@@ -123,14 +124,20 @@ const CHANGES: [&str; 6] = [
 const NAME_SHOWN_MAX: usize = 128;
 
 /// Parses `line` into a call; an invalid line becomes a call that returns the error.
-pub(super) fn parse(line: &Bytes, value_bytes_max: usize, session: &mut Session) -> Call {
+pub(super) fn parse(
+    line: &Bytes,
+    value_bytes_max: usize,
+    session: &mut Session,
+    allowance: &Allowance,
+) -> Call {
     let fields = match fields_of(line) {
         Ok(fields) => fields,
         Err(fault) => return super::refuse(fault),
     };
     let (bucket, base64, witnessed) = (session.bucket, false, None);
     let fields = &fields;
-    let mut parser = Parser { line, fields, bucket, base64, witnessed, value_bytes_max, session };
+    let mut parser =
+        Parser { line, fields, bucket, base64, witnessed, value_bytes_max, session, allowance };
     let name = match parser.name() {
         Ok(name) => name,
         Err(fault) => return super::refuse(fault),
@@ -192,6 +199,7 @@ struct Parser<'a> {
     witnessed: Option<Box<SessionToken>>,
     value_bytes_max: usize,
     session: &'a mut Session,
+    allowance: &'a Allowance,
 }
 
 impl<'a> Parser<'a> {
@@ -418,6 +426,7 @@ impl<'a> Parser<'a> {
         if raw_keys.len() > COMMAND_KEYS_MAX {
             return Err(Fault::too_many_keys());
         }
+        self.allowance.check_keys(raw_keys.len())?;
         let mut requests = Vec::with_capacity(raw_keys.len());
         let mut keys = Vec::with_capacity(raw_keys.len());
         let template = self.request(Op::Count { bucket: self.bucket })?;

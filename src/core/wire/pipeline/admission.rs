@@ -62,20 +62,6 @@ impl Pipeline {
         }
     }
 
-    /// Refuses a new call whose requests alone would take more than `bytes_max`, the memory for all
-    /// clients.
-    #[inline]
-    pub fn refuse_if_oversized(call: &mut Call, bytes_max: usize) {
-        let keys_max = bytes_max / KEY_BYTES;
-        if call.requests().len() > keys_max {
-            let text = format!(
-                "this node's memory for clients allows {keys_max} keys in a command; nothing was \
-                 applied; split it, or raise memory_bytes and client_bytes_max"
-            );
-            call.refuse(Fault::BadRequest { text });
-        }
-    }
-
     /// The memory of the request that waits for its turn, in bytes.
     #[inline]
     pub fn throttled_bytes(&self) -> usize {

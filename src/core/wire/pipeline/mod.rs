@@ -23,6 +23,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::allowance::KEY_BYTES;
 use super::call::sharing::Share;
 use super::call::{Call, reply_bytes};
 use super::{ClientsCall, ControlCall, Demand, Facts};
@@ -35,9 +36,6 @@ use crate::time::Mono;
 pub use admission::Admitted;
 use locks::{Footprint, LockTable, Mode, OpenKeys};
 use reads::{Group, Grouping};
-
-/// The memory for each key of a call, in bytes: mostly its request and its reply.
-const KEY_BYTES: usize = 256;
 
 /// The calls of one connection that have not been answered yet.
 #[derive(Debug)]
@@ -429,6 +427,12 @@ impl Pipeline {
     /// Bytes of the replies that wait for their turn, and of the requests that wait for a lock.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
+    }
+
+    /// The part of [`Pipeline::held_bytes`] that one call keeps for its answer.
+    pub fn held_bytes_of(&self, call: u64) -> usize {
+        let index = call.checked_sub(self.first).and_then(|it| usize::try_from(it).ok());
+        index.and_then(|it| self.calls.get(it)).map_or(0, |entry| entry.held_bytes)
     }
 
     fn entry(&mut self, number: u64) -> &mut Entry {

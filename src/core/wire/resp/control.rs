@@ -76,9 +76,8 @@ impl Planner {
             }
             Control::Wait => self.immediate(wait::plan(arguments)?),
             Control::Client => self.client(command, arguments, session)?,
-            Control::Subscribe => {
-                self.change(|it| it.subscriptions.subscribe(command.name, arguments))?
-            }
+            Control::Subscribe => self
+                .change(|it| it.subscriptions.subscribe(command.name, arguments, &it.allowance))?,
             Control::Unsubscribe => {
                 self.change(|it| it.subscriptions.unsubscribe(command.name, arguments))?
             }

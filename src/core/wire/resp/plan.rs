@@ -14,6 +14,7 @@ use crate::api::{Attempt, Fault, Op, Request, RequestId, Role, Session};
 use crate::redis::commands::{self, Command, Control, Group, Route};
 use crate::redis::{Arguments, Refusal, wrong_number};
 use crate::time::Mono;
+use crate::wire::allowance::Allowance;
 use crate::wire::call::{self, Call};
 use crate::wire::check;
 use crate::wire::diagnostics::monitor::Monitored;
@@ -27,6 +28,7 @@ pub(super) const SHOWN_BYTES_MAX: usize = 128;
 #[derive(Debug)]
 pub(super) struct Planner {
     pub(super) value_bytes_max: usize,
+    pub(super) allowance: Allowance,
     pub(super) client: Client,
     /// The last command looked up; a cache, since clients repeat commands and the table is long.
     last: Option<&'static Command>,
@@ -59,6 +61,7 @@ impl Planner {
         let (transactions, subscriptions) = (Transactions::default(), Subscriptions::default());
         Self {
             value_bytes_max,
+            allowance: Allowance::default(),
             client: Client::default(),
             last: None,
             subcommand: None,
@@ -179,11 +182,16 @@ impl Planner {
             let checked = super::scope::check(command, arguments, scope, session.audience);
             checked.inspect_err(|_| self.transactions.on_forbidden(command))?;
         }
+        if arguments.len() > self.allowance.keys_max() {
+            let checked = self.allowance.check_keys(count_names(command, arguments));
+            checked.inspect_err(|_| self.transactions.on_forbidden(command))?;
+        }
         self.redirects.knows_slots |=
             command.is(Control::Cluster) || command.is(Control::NoRedirect);
         self.subscriptions.check(command, self.client.version)?;
         if self.transactions.queues(command) {
             self.transactions.queue(command, arguments)?;
+            self.allowance.check_bytes(self.transactions.queued_bytes())?;
             return Ok(self.immediate(Body::Simple("QUEUED")));
         }
         match command.route {
@@ -211,6 +219,17 @@ impl Planner {
 
     pub(super) fn answer(&self, body: Body) -> call::Answer {
         call::Answer::Resp(Answer { version: self.client.version, body })
+    }
+}
+
+/// The number of keys, channels or patterns that a command names.
+#[cold]
+fn count_names(command: &Command, arguments: Arguments<'_>) -> usize {
+    let names_only = [Control::Subscribe, Control::Unsubscribe, Control::Watch];
+    if names_only.into_iter().any(|control| command.is(control)) {
+        arguments.len() - 1
+    } else {
+        command.key_indexes(arguments).count()
     }
 }
 

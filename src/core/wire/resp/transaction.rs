@@ -21,6 +21,8 @@ use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 use crate::redis::commands::{self, Command, Control, Route};
 use crate::redis::transaction::{Builder, only_reads};
 use crate::redis::{Arguments, Evaluated, Refusal, blocking, error, script};
+use crate::shard::Charge;
+use crate::wire::allowance::Allowance;
 use crate::wire::call::{Call, Replies};
 use crate::wire::check;
 use crate::wire::diagnostics::monitor::Monitored;
@@ -28,7 +30,7 @@ use crate::wire::diagnostics::monitor::Monitored;
 /// The scripts that a connection remembers having sent.
 const SCRIPTS_REMEMBERED: usize = 64;
 /// The memory that a watched key takes besides its name, in bytes.
-const WATCHED_KEY_BYTES: usize = 128;
+const WATCHED_KEY_BYTES: usize = 224;
 
 /// The transaction state of one connection.
 #[derive(Debug, Default)]
@@ -56,7 +58,7 @@ struct Block {
 #[derive(Debug, Default)]
 struct Watched {
     versions: BTreeMap<Key, Vec<Dot>>,
-    bytes: usize,
+    charge: Charge,
     /// Whether a WATCH failed. Its client may have sent the EXEC without waiting for the reply.
     has_failed: bool,
 }
@@ -113,7 +115,8 @@ impl Transactions {
         }
     }
 
-    /// A command was outside the scope. If it was a WATCH, the next EXEC must not run unguarded.
+    /// A command was outside the scope, or too large. If it was a WATCH, the next EXEC must not run
+    /// unguarded.
     pub(super) fn on_forbidden(&mut self, command: &Command) {
         self.watched.has_failed |= command.is(Control::Watch);
     }
@@ -244,7 +247,7 @@ impl Planner {
             let text = String::from("ERR WATCH inside MULTI is not allowed");
             return Ok(self.immediate(Body::Error(text)));
         }
-        let keys = self.transactions.watched.add(arguments);
+        let keys = self.transactions.watched.add(arguments, &self.allowance);
         self.transactions.watched.has_failed |= keys.is_err();
         let keys = keys?;
         let get = |key: &Key| {
@@ -353,15 +356,19 @@ impl Block {
 
 impl Watched {
     /// The keys of a WATCH that are not watched yet.
-    fn add(&mut self, arguments: Arguments<'_>) -> Result<Vec<Key>, Fault> {
+    fn add(&mut self, arguments: Arguments<'_>, allowance: &Allowance) -> Result<Vec<Key>, Fault> {
         let mut keys = arguments.keys_from(1)?;
         keys.retain(|key| !self.versions.contains_key(key));
         let more: usize = keys.iter().map(|key| WATCHED_KEY_BYTES + key.bytes.len()).sum();
-        let (count, bytes) = (self.versions.len() + keys.len(), self.bytes + more);
+        let (count, bytes) = (self.versions.len() + keys.len(), self.charge.bytes() + more);
         if count > BATCH_KEYS_MAX || bytes > BATCH_BYTES_MAX {
             return Err(check::batch_too_large(count, bytes));
         }
-        self.bytes = bytes;
+        allowance.charge(&mut self.charge, more)?;
+        for key in &mut keys {
+            // The original would keep the whole buffer that it arrived in.
+            key.bytes = Bytes::copy_from_slice(&key.bytes);
+        }
         Ok(keys)
     }
 }

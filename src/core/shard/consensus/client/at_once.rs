@@ -108,6 +108,9 @@ impl Consensus {
         };
         let (result, has_more) = log.run_at_once(&mut env, waiter);
         self.result_bytes = env.other_result_bytes + log.result_bytes();
+        if self.result_limit.is_exceeded(cx) {
+            self.limit_results(cx);
+        }
         self.due.extend(has_more.then_some(partition));
         Some(result)
     }

@@ -167,8 +167,8 @@ impl Follower {
     }
 
     /// Queues an entry that is known to be decided.
-    pub(crate) fn learn(&mut self, entry: Arc<LogEntry>, now: Mono) {
-        self.recent.learn(&entry, now);
+    pub(crate) fn learn(&mut self, entry: Arc<LogEntry>, env: &Env<'_, '_>) {
+        self.recent.learn(&entry, env);
         if !self.has_learned(&entry.head) {
             self.learned = Some(entry.head);
             if self.decided.len() == DECIDED_MAX {
@@ -187,9 +187,9 @@ impl Follower {
         let Some((_, entry)) = accepted.or(self.offered.as_ref().filter(is_named)) else { return };
         let entry = Arc::clone(entry);
         if !env.has_applied(entry.head.last) && (accepted.is_some() || has_room(env, &entry)) {
-            self.learn(entry, env.now());
+            self.learn(entry, env);
         } else {
-            self.recent.learn(&entry, env.now());
+            self.recent.learn(&entry, env);
         }
     }
 

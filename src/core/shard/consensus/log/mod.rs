@@ -212,9 +212,13 @@ impl ConsensusLog {
         (result, replica.acceptor.vote().is_some_and(|(_, entry)| !entry.items.is_empty()))
     }
 
-    /// Bytes of the result records that this log keeps in memory.
+    /// The stored size of the result records that this log has loaded, in bytes.
     pub(super) fn result_bytes(&self) -> usize {
         self.replica.as_ref().map_or(0, |replica| replica.results.bytes())
+    }
+
+    pub(super) fn results_mut(&mut self) -> Option<&mut ResultCache> {
+        Some(&mut self.replica.as_mut()?.results)
     }
 
     /// Bytes of the results that exist only in memory.

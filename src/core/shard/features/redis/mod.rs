@@ -35,6 +35,7 @@ use crate::hash::BucketId;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Origin;
 use crate::shard::protocol::consensus::{Body, Envelope};
+use crate::shard::replica::{Account, Category};
 pub(crate) use blocking::{end_waits, sleeping_clients};
 pub(crate) use broadcast::BroadcastOp;
 use scripts::Scripts;
@@ -57,12 +58,11 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    pub(crate) fn new(shards: u16) -> Self {
-        let (subscriptions, scripts) = (Subscriptions::default(), Scripts::default());
+    pub(crate) fn new(shards: u16, account: &Account) -> Self {
         Self {
             shards,
-            subscriptions,
-            scripts,
+            subscriptions: Subscriptions::default(),
+            scripts: Scripts::new(account[Category::Scripts].clone()),
             functions: functions::Functions::default(),
             groups: groups::Lines::new(),
             tracking: None,
@@ -74,11 +74,6 @@ impl Redis {
     /// Sets the size of the script cache, in bytes.
     pub(crate) fn limit_scripts(&mut self, bytes: usize) {
         self.scripts.bytes_max = bytes;
-    }
-
-    /// The memory of the cached scripts, in bytes.
-    pub(crate) fn script_bytes(&self) -> usize {
-        self.scripts.bytes
     }
 
     /// Fills in the script sources that a coordinator has left out of a log request, if they are

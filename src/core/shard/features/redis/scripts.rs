@@ -11,11 +11,12 @@ use bytes::Bytes;
 use crate::limits::SCRIPT_CACHE_BYTES_MAX;
 use crate::redis::script::{confinement, sha1_hex};
 use crate::shard::protocol::consensus::Task;
+use crate::shard::replica::{Charge, Meter};
 
 /// The memory that a script takes besides its source, in bytes.
-const OVERHEAD_BYTES: usize = 256;
+const OVERHEAD_BYTES: usize = 512;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Scripts {
     /// Sources by their digests, in lower-case hexadecimal.
     sources: BTreeMap<Vec<u8>, Bytes>,
@@ -27,27 +28,16 @@ pub(super) struct Scripts {
     hidden: BTreeSet<Vec<u8>>,
     /// The sources and the digests of the scripts that use only their declared keys.
     confined: BTreeSet<Bytes>,
-    pub(super) bytes: usize,
+    charge: Charge,
+    meter: Meter,
     pub(super) bytes_max: usize,
 }
 
-impl Default for Scripts {
-    fn default() -> Self {
-        let (sources, order) = (BTreeMap::new(), VecDeque::new());
-        let (known, hidden, confined) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        Self {
-            sources,
-            order,
-            known,
-            hidden,
-            confined,
-            bytes: 0,
-            bytes_max: SCRIPT_CACHE_BYTES_MAX,
-        }
-    }
-}
-
 impl Scripts {
+    pub(super) fn new(meter: Meter) -> Self {
+        Self { meter, bytes_max: SCRIPT_CACHE_BYTES_MAX, ..Self::default() }
+    }
+
     pub(super) fn get(&self, digest: &[u8]) -> Option<&Bytes> {
         let digest = digest.to_ascii_lowercase();
         self.sources.get(&digest).filter(|_| !self.hidden.contains(&digest))
@@ -72,7 +62,7 @@ impl Scripts {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self { bytes_max: self.bytes_max, ..Self::default() };
+        *self = Self { bytes_max: self.bytes_max, ..Self::new(self.meter.clone()) };
     }
 
     /// Caches a script, and returns whether it is new to clients.
@@ -91,8 +81,8 @@ impl Scripts {
 
     /// Adds a new script. The oldest ones make room for it.
     fn store(&mut self, digest: Vec<u8>, source: &[u8]) {
-        self.bytes += OVERHEAD_BYTES + source.len();
-        while self.bytes > self.bytes_max
+        self.charge.add(&self.meter, OVERHEAD_BYTES + source.len());
+        while self.charge.bytes() > self.bytes_max
             && let Some(oldest) = self.order.pop_front()
         {
             let source = self.sources.remove(&oldest).expect("each digest has its source");
@@ -100,7 +90,7 @@ impl Scripts {
             self.hidden.remove(&oldest);
             self.confined.remove(&source);
             self.confined.remove(oldest.as_slice());
-            self.bytes -= OVERHEAD_BYTES + source.len();
+            self.charge.release(OVERHEAD_BYTES + source.len());
         }
         let source = Bytes::copy_from_slice(source);
         if confinement::is_confined(&source) {
@@ -117,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_script_from_a_coordinator_is_hidden_until_a_client_loads_it() {
-        let (mut scripts, source) = (Scripts::default(), Bytes::from("return 1"));
+        let (mut scripts, source) = (Scripts::new(Meter::default()), Bytes::from("return 1"));
         let (digest, mut omitted) = (sha1_hex(&source).into_bytes(), Bytes::new());
         scripts.attach(&digest, &mut omitted);
         assert!(omitted.is_empty());
@@ -126,12 +116,12 @@ mod tests {
         assert_eq!((&omitted, scripts.get(&digest)), (&source, None));
         assert!(scripts.insert(&source));
         assert_eq!(scripts.get(&digest), Some(&source));
-        assert_eq!(scripts.bytes, OVERHEAD_BYTES + source.len());
+        assert_eq!(scripts.meter.bytes(), OVERHEAD_BYTES + source.len());
     }
 
     #[test]
     fn the_oldest_script_makes_room_for_a_new_one() {
-        let mut scripts = Scripts::default();
+        let mut scripts = Scripts::new(Meter::default());
         let sources = [b'a', b'b', b'c'].map(|byte| vec![byte; SCRIPT_CACHE_BYTES_MAX / 3]);
         assert!(sources.iter().all(|source| scripts.insert(source)));
         assert!(!scripts.insert(&sources[2]));

@@ -8,10 +8,11 @@
 //!
 //! Each log has an equal share of the node's budget, and a busy one borrows what the other logs of
 //! its shard leave unused. When they need the room, it is returned in the next anti-entropy round.
+//! Room is counted in slots. An event takes one, and more if its key is long.
 //!
 //! Source: the "dot-key map" of Goncalves et al., "DottedDB", SRDS 2017.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -21,7 +22,7 @@ use crate::hash::{BucketId, Key, Token};
 use crate::limits::{DOT_LOG_BORROWED_MAX, REPLICA_SET_MAX};
 use crate::marks::sometimes;
 use crate::shard::protocol::Stamp;
-use crate::shard::replica::{Record, WriteIdentity};
+use crate::shard::replica::{ChargedQueue, HeapBytes, Meter, Record, WriteIdentity};
 
 /// A bitmap over a replica set; bit 0 is the first replica.
 pub(crate) type ReplicaMask = u32;
@@ -29,14 +30,18 @@ pub(crate) type ReplicaMask = u32;
 /// Anti-entropy rounds (half a second each) for which a coordinator-generated request id is still
 /// sent with its write.
 const FORWARDED_ID_ROUNDS: u32 = 120;
+/// An event takes one more slot for each so many bytes of its key.
+const SLOT_BYTES: usize = 96;
 
 /// The recent events of one partition, in the order in which this replica received them.
 #[derive(Debug, Default)]
 pub(crate) struct DotLog {
-    events: VecDeque<Event>,
+    events: ChargedQueue<Event>,
+    /// The slots that the events take.
+    slots: usize,
     /// The other replicas. If there are none, nothing is logged.
     pub(crate) others: ReplicaMask,
-    /// This log's share: the number of events that it can hold without borrowing.
+    /// This log's share: the number of slots that it can fill without borrowing.
     max: usize,
     /// Replicas that may lack events missing from this log: those from before startup, and those
     /// evicted early.
@@ -102,9 +107,13 @@ impl DotLog {
     pub(crate) fn renumber(&mut self, holders: &[NodeId], me: NodeId) {
         self.others = Self::new(holders, me, self.max).others;
         (self.incomplete_for, self.elsewhere) = (self.others, VersionVector::new());
-        self.events.iter_mut().for_each(|event| event.known_by = 0);
+        self.events.retain_mut(|event| {
+            event.known_by = 0;
+            true
+        });
         if self.others == 0 {
-            self.events.clear();
+            self.events = ChargedQueue::default();
+            self.slots = 0;
         }
     }
 
@@ -137,7 +146,7 @@ impl DotLog {
     }
 
     /// Logs the events of a record. They count against `spare`, the room that its shard has left.
-    pub(crate) fn track(&mut self, record: &Record, round: u32, spare: &mut usize) {
+    pub(crate) fn track(&mut self, meter: &Meter, record: &Record, round: u32, spare: &mut usize) {
         if !self.unchanged.is_empty() {
             self.unchanged.remove(&record.key.token);
         }
@@ -147,34 +156,39 @@ impl DotLog {
         for &dot in &record.dots {
             let key = OwnedKey::of(&record.key);
             let stamp = record.stamp.filter(|stamp| stamp.dot == dot).map(Box::new);
-            self.events.push_back(Event { dot, key, stamp, round, known_by: 0 });
+            self.events.push_back(meter, Event { dot, key, stamp, round, known_by: 0 });
         }
-        let lacking = record.dots.len().saturating_sub(*spare);
-        *spare = spare.saturating_sub(record.dots.len());
+        let added = record.dots.len() * slots(&record.key.bytes);
+        self.slots += added;
+        let lacking = added.saturating_sub(*spare);
+        *spare = spare.saturating_sub(added);
         self.evict_down_to(
-            (self.events.len() - lacking).min(self.max.saturating_add(DOT_LOG_BORROWED_MAX)),
+            (self.slots - lacking).min(self.max.saturating_add(DOT_LOG_BORROWED_MAX)),
         );
     }
 
-    /// The number of events in this log, and the log's share of the budget.
+    pub(crate) fn event_count(&self) -> usize {
+        self.events.len()
+    }
+
+    /// The slots that this log fills, and its share of the budget.
     pub(crate) fn usage(&self) -> (usize, usize) {
-        (self.events.len(), self.max)
+        (self.slots, self.max)
     }
 
-    /// Evicts up to `excess` borrowed events and subtracts their number from `excess`. Also frees
-    /// unused memory.
+    /// Returns borrowed slots until `excess` are free, and subtracts their number from `excess`.
     pub(crate) fn give_back(&mut self, excess: &mut usize) {
-        let before = self.events.len();
+        let before = self.slots;
         self.evict_down_to(before.saturating_sub(*excess));
-        *excess -= before - self.events.len();
-        self.events.shrink_to(self.max.max(2 * self.events.len()));
+        *excess = excess.saturating_sub(before - self.slots);
     }
 
-    /// Evicts events until `length` are left, but never shrinks the log below its share.
-    fn evict_down_to(&mut self, length: usize) {
-        while self.events.len() > length.max(self.max) {
+    /// Evicts events until they fill at most `slots_max` slots, or only the log's share.
+    fn evict_down_to(&mut self, slots_max: usize) {
+        while self.slots > slots_max.max(self.max) {
             sometimes!("the dot log evicted events that a replica lacked");
             let evicted = self.events.pop_front().expect("the log exceeds its limit");
+            self.slots -= slots(&evicted.key.bytes);
             self.incomplete_for |= self.others & !evicted.known_by;
         }
     }
@@ -188,7 +202,11 @@ impl DotLog {
             if clock.contains(event.dot) {
                 event.known_by |= replica;
             }
-            event.known_by & others != others
+            let is_lacked = event.known_by & others != others;
+            if !is_lacked {
+                self.slots -= slots(&event.key.bytes);
+            }
+            is_lacked
         });
     }
 
@@ -244,6 +262,18 @@ impl DotLog {
 pub(crate) fn bit(replica: usize) -> ReplicaMask {
     const { assert!(2 * REPLICA_SET_MAX as u32 <= ReplicaMask::BITS) };
     1 << replica
+}
+
+/// The slots that an event of this key takes.
+fn slots(key: &[u8]) -> usize {
+    1 + key.len() / SLOT_BYTES
+}
+
+impl HeapBytes for Event {
+    fn heap_bytes(&self) -> usize {
+        let key_bytes = if self.key.bytes.spilled() { self.key.bytes.len() } else { 0 };
+        key_bytes + self.stamp.as_deref().map_or(0, size_of_val)
+    }
 }
 
 impl Missing {
@@ -326,7 +356,7 @@ mod tests {
         let replica_set = [1, 2, 3].map(|byte| NodeId([byte; 16]));
         let mut log = DotLog::new(&replica_set, replica_set[1], max);
         for record in records {
-            log.track(record, 0, &mut 0);
+            log.track(&Meter::default(), record, 0, &mut 0);
         }
         log
     }
@@ -349,8 +379,8 @@ mod tests {
     #[test]
     fn events_in_flight_are_counted_but_not_sent() {
         let mut log = log(100, &[]);
-        log.track(&record("old", 1, 0), 3, &mut 0);
-        log.track(&record("young", 2, 0), 4, &mut 0);
+        log.track(&Meter::default(), &record("old", 1, 0), 3, &mut 0);
+        log.track(&Meter::default(), &record("young", 2, 0), 4, &mut 0);
         let missing = log.missing(&clock(&[]), 3);
         assert_eq!((dots(&missing), missing.logged), (vec![vec![1]], 2));
     }
@@ -375,13 +405,28 @@ mod tests {
     fn a_busy_log_borrows_spare_room_and_gives_it_back() {
         let (mut log, mut spare) = (log(3, &[]), 8);
         for seq in 1..=10 {
-            log.track(&record("k", seq, 0), 0, &mut spare);
+            log.track(&Meter::default(), &record("k", seq, 0), 0, &mut spare);
             assert_eq!(log.incomplete_for == 0, seq <= 8);
         }
         assert_eq!((log.usage(), spare), ((8, 3), 0));
         let mut excess = 7;
         log.give_back(&mut excess);
         assert_eq!((dots(&log.missing(&clock(&[]), 0)), excess), (vec![vec![8, 9, 10]], 2));
+    }
+
+    #[test]
+    fn long_keys_fill_a_log_as_many_short_ones_do() {
+        let (meter, mut log, key) = (Meter::default(), log(1_000, &[]), "k".repeat(3_000));
+        for seq in 1..=1_000 {
+            log.track(&meter, &record(&key, seq, 0), 0, &mut 0);
+        }
+        assert_eq!(log.event_count(), 31);
+        assert!((31 * key.len()..1_000 * SLOT_BYTES + 5_000).contains(&meter.bytes()));
+        let all = clock(&(1..=1_000).collect::<Vec<_>>());
+        log.learn(0, &all);
+        log.learn(2, &all);
+        assert_eq!(log.usage(), (0, 1_000));
+        assert!(meter.bytes() < 1_000);
     }
 
     #[test]

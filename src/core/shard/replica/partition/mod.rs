@@ -334,9 +334,9 @@ impl Partition {
 
     /// Records the clock of the replica at index `member`.
     pub(crate) fn learn(&mut self, member: usize, theirs: &PartitionClock) {
-        let (before, _) = self.dot_log.usage();
+        let before = self.dot_log.event_count();
         self.dot_log.learn(member, theirs);
-        if self.dot_log.usage().0 < before {
+        if self.dot_log.event_count() < before {
             self.settled_at = self.newest;
         }
     }

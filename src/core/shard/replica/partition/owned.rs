@@ -19,7 +19,8 @@ use crate::shard::protocol::Seq;
 use crate::shard::protocol::ledger::Ledger;
 use crate::shard::replica::key_snapshots::KeySnapshots;
 use crate::shard::replica::{
-    Batch, Duty, Group, Partition, Record, Records, StoredVote, Table, WriteIdentity,
+    Account, Batch, Category, Duty, Group, Partition, Record, Records, StoredVote, Table,
+    WriteIdentity,
 };
 use crate::time::Hlc;
 
@@ -30,6 +31,8 @@ pub(crate) struct Partitions {
     pub(super) by_index: Vec<Option<Partition>>,
     shard: u16,
     shards: u16,
+    /// The memory of the shard's tables.
+    pub(crate) account: Account,
     /// The purge schedule for all stored records.
     pub(crate) expiring: ExpirySchedule,
     pub(crate) stream: ChangeStream,
@@ -52,7 +55,7 @@ pub(crate) struct Partitions {
     pub(crate) open_intents: usize,
     /// The current anti-entropy round, which separates old events from those still in flight.
     pub(crate) round: u32,
-    /// The events that the dot logs may still take until the next round, all together.
+    /// The slots that the dot logs may still take until the next round, all together.
     dot_log_spare: usize,
     /// A partition is to be given up, and a batch still has keys of it locked.
     pub(crate) is_settling: bool,
@@ -219,17 +222,18 @@ impl Partitions {
                 recent.on_put(record);
             }
             self.unclaimed.remove(&record.key.token);
-            let (round, mut spare) = (self.round, self.dot_log_spare);
-            let owned = self.owned_mut(record.partition);
+            let index = self.index(record.partition);
+            let owned = self.by_index.get_mut(index).and_then(Option::as_mut);
+            let owned = owned.filter(|owned| owned.id() == record.partition);
             let owned = owned.expect("records are of partitions owned here");
-            owned.dot_log.track(record, round, &mut spare);
+            let meter = &self.account[Category::DotLogs];
+            owned.dot_log.track(meter, record, self.round, &mut self.dot_log_spare);
             owned.track_garbage(&record.key, &record.object);
             owned.record_put(record.key.token);
             owned.count_write(record);
             if let Some(comparison) = &mut owned.comparison {
                 comparison.touch(&record.key, record.cause);
             }
-            self.dot_log_spare = spare;
             record.stamp.take_if(|stamp| WriteIdentity::of_stamp(stamp).is_forwarded());
         }
         self.has_changed = true;

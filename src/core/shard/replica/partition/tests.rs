@@ -154,7 +154,7 @@ fn a_session_forgets_an_event_only_once_it_is_durable_here_too() {
     let replica_set = [1, 2].map(|byte| NodeId([byte; 16]));
     replica.dot_log = DotLog::new(&replica_set, replica_set[0], 10);
     let minted = replica.mint(Object::default(), write("v", Expiry::Never), 100);
-    replica.dot_log.track(record(&minted), 0, &mut 10);
+    replica.dot_log.track(&crate::shard::Meter::default(), record(&minted), 0, &mut 10);
     replica.newest = Seq(5);
     replica.on_equal(1);
     let (witness, depends_on) = replica.witness(&Key::plain("other"), replica.clock());

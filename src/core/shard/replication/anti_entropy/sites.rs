@@ -143,7 +143,7 @@ impl AntiEntropy {
         {
             let (id, events) = (owned.id(), owned.clock().events());
             // Rounds begin only after the first write, so what is unconfirmed counts as new.
-            let confirmed = events.saturating_sub(owned.dot_log.usage().0 as u64);
+            let confirmed = events.saturating_sub(owned.dot_log.event_count() as u64);
             let history = self.sites.history.entry(id).or_insert([confirmed; UNNOTICED_ROUNDS + 1]);
             history.rotate_right(1);
             history[0] = events;

@@ -23,10 +23,11 @@ use crate::limits::{
     INLINE_BYTES_MAX, RESP_ARRAY_MAX, RESP_BULK_BYTES_MAX, RESP_NAMES_BYTES_MAX,
     TRANSACTION_BYTES_MAX, UNAUTHENTICATED_ARGUMENTS_MAX, UNAUTHENTICATED_BYTES_MAX,
 };
-use crate::redis::Arguments;
 use crate::redis::pubsub::{Change, Delivery, Topic};
 use crate::redis::rdb::dump;
+use crate::redis::{Arguments, commands};
 use crate::time::Mono;
+use crate::wire::allowance::Allowance;
 use crate::wire::call::{Call, Replies};
 use crate::wire::diagnostics::monitor::Monitored;
 use crate::wire::{Facts, check, sniff};
@@ -36,7 +37,9 @@ const LENGTH_LINE_BYTES_MAX: usize = 64;
 /// The length of the CRLF after an argument.
 const LINE_END_BYTES: usize = 2;
 /// Arguments for which a connection keeps room between commands.
-const MARKS_KEPT: usize = 4 * 1024;
+const MARKS_KEPT: usize = 256;
+/// The memory of an argument besides its bytes: its mark here, and another in its statement.
+const ARGUMENT_BYTES: usize = 2 * size_of::<Range<usize>>();
 
 /// The reading half of a connection that speaks RESP.
 #[derive(Debug)]
@@ -131,9 +134,13 @@ impl Decoder {
         now: Mono,
         buffer: &mut BytesMut,
         session: &mut Session,
+        allowance: &Allowance,
     ) -> Option<Call> {
         if self.is_paused() {
             return None;
+        }
+        if self.planner.allowance != *allowance {
+            self.planner.allowance = allowance.clone();
         }
         self.is_stranger = !session.access.is_authenticated();
         if let Some(length) = self.whole(buffer) {
@@ -206,9 +213,9 @@ impl Decoder {
         self.planner.transactions.is_paused()
     }
 
-    /// The memory that the commands of an open transaction take.
+    /// The memory of an open transaction, and of the arguments of an incomplete command.
     pub(in crate::wire) fn queued_bytes(&self) -> usize {
-        self.planner.transactions.queued_bytes()
+        self.planner.transactions.queued_bytes() + size_of_val(self.marks.as_slice())
     }
 
     /// Updates the state of the connection from an answer that is about to be encoded.
@@ -303,6 +310,7 @@ impl Decoder {
             }
         };
         self.planner.transactions.on_refusal();
+        self.note_refused_name(buffer);
         buffer.advance(std::mem::take(&mut self.position));
         self.marks = Vec::new();
         self.refused.get_or_insert(fault);
@@ -412,9 +420,10 @@ impl Decoder {
         self.position = end;
         self.command_bytes = self.command_bytes.saturating_add(length);
         if self.refused.is_none() {
-            self.refused = self.over_limit(length, buffer);
+            self.refused = self.over_limit(missing, length, buffer);
         }
         if self.refused.is_some() {
+            self.note_refused_name(buffer);
             buffer.advance(self.position);
             self.position = 0;
             self.marks.clear();
@@ -433,8 +442,8 @@ impl Decoder {
             && length.saturating_sub(dump::FRAMING_BYTES) <= self.value_bytes_max
     }
 
-    /// The error for an argument of this length, if it exceeds a limit.
-    fn over_limit(&self, length: usize, buffer: &[u8]) -> Option<Fault> {
+    /// The error for the first of `missing` arguments, if it exceeds a limit with this length.
+    fn over_limit(&self, missing: usize, length: usize, buffer: &[u8]) -> Option<Fault> {
         if length > self.value_bytes_max.max(RESP_NAMES_BYTES_MAX)
             && !self.fits_as_payload(length, buffer)
         {
@@ -444,7 +453,19 @@ impl Decoder {
         if self.command_bytes > TRANSACTION_BYTES_MAX {
             return Some(check::batch_too_large(self.marks.len() / 2, self.command_bytes));
         }
-        None
+        // The name is read first, because it matters whether a WATCH is refused.
+        let arguments = if self.marks.is_empty() { 1 } else { self.marks.len() + missing };
+        let bytes = self.position + length + arguments * ARGUMENT_BYTES;
+        self.planner.allowance.check_bytes(bytes).err()
+    }
+
+    /// Call this before the arguments of a refused command are dropped.
+    #[cold]
+    fn note_refused_name(&mut self, buffer: &[u8]) {
+        let name = self.marks.first().and_then(|name| buffer.get(name.clone()));
+        if let Some(command) = name.and_then(commands::find) {
+            self.planner.transactions.on_forbidden(command);
+        }
     }
 
     fn on_body(&mut self, missing: usize, length: usize, buffer: &BytesMut) -> Step {

@@ -17,12 +17,17 @@ use crate::limits::SUBSCRIPTION_BYTES_MAX;
 use crate::redis::commands::{Command, Control, Route};
 use crate::redis::pubsub::{self, Change, Delivery, Topic};
 use crate::redis::{Arguments, Refusal, error};
+use crate::shard::Charge;
+use crate::wire::allowance::Allowance;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     /// As of the last command that was decoded.
     pub(super) topics: BTreeSet<Topic>,
+    /// What the topics count towards the limit of one connection.
     bytes: usize,
+    /// Their memory here and in the shard.
+    charge: Charge,
     /// How many of the topics are shard channels, which are counted apart.
     sharded: usize,
     /// Changes that are confirmed, and that the shell has not taken yet.
@@ -68,23 +73,29 @@ impl Subscriptions {
         &mut self,
         command: &'static str,
         arguments: Arguments<'_>,
+        allowance: &Allowance,
     ) -> Result<Body, Refusal> {
         let topics = topics(command, arguments)?;
         let new = topics.iter().filter(|topic| !self.topics.contains(topic));
-        if self.bytes + new.map(Topic::bytes).sum::<usize>() > SUBSCRIPTION_BYTES_MAX {
+        if self.bytes + new.clone().map(Topic::bytes).sum::<usize>() > SUBSCRIPTION_BYTES_MAX {
             return Err(error(&format!(
                 "the subscriptions of a connection may take at most {SUBSCRIPTION_BYTES_MAX} \
                  bytes; none of these was added"
             )));
         }
+        let mut repeated_bytes = new.map(Topic::memory_bytes).sum();
+        allowance.charge(&mut self.charge, repeated_bytes)?;
         let confirm = |topic: Topic| {
             if self.topics.insert(topic.clone()) {
+                repeated_bytes -= topic.memory_bytes();
                 self.bytes += topic.bytes();
                 self.sharded += usize::from(topic.is_sharded());
             }
             Confirmation { command, topic: Some(topic), count: self.count_for(command) }
         };
-        Ok(Body::Confirmations(topics.into_iter().map(confirm).collect()))
+        let confirmations = topics.into_iter().map(confirm).collect();
+        self.charge.release(repeated_bytes);
+        Ok(Body::Confirmations(confirmations))
     }
 
     /// UNSUBSCRIBE and its variants. Without names they end all subscriptions of their kind.
@@ -107,6 +118,7 @@ impl Subscriptions {
         }
         let confirm = |topic: Topic| {
             if self.topics.remove(&topic) {
+                self.charge.release(topic.memory_bytes());
                 self.bytes -= topic.bytes();
                 self.sharded -= usize::from(topic.is_sharded());
             }
@@ -127,7 +139,7 @@ impl Subscriptions {
 
     /// Ends all subscriptions, for RESET.
     pub(super) fn reset(&mut self) {
-        (self.topics, self.bytes, self.sharded) = (BTreeSet::new(), 0, 0);
+        *self = Self { changes: self.take_changes(), ..Self::default() };
     }
 
     /// Looks at an answer before it is encoded.

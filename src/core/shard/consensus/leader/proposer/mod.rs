@@ -291,7 +291,7 @@ impl Proposer {
         let is_applied =
             replica.acceptor.decide(env, (ballot, Arc::clone(entry)), kept, is_implied);
         if is_applied {
-            replica.follower.recent.learn(entry, env.now());
+            replica.follower.recent.learn(entry, env);
             self.stage = Stage::Leading(decided, Phase::Decided);
         }
         is_applied
@@ -384,6 +384,6 @@ impl Proposer {
 
 /// Applies a decided entry at the leader's own replica.
 pub(super) fn apply(env: &mut Env<'_, '_>, replica: &mut Replica, entry: Arc<LogEntry>) {
-    replica.follower.learn(entry, env.now());
+    replica.follower.learn(entry, env);
     replica.follower.apply(env);
 }
