@@ -5,10 +5,10 @@ use std::rc::Rc;
 use peerage_core::cluster::ring::{Footprint, Room};
 use peerage_core::limits::SWEEP_MS;
 use peerage_core::store::reserve_bytes;
-use rustix::fs::{StatVfs, statvfs};
 use tokio::task::spawn_blocking;
 use tokio::time::{Duration, sleep};
 
+use super::data_dir::volume::Size;
 use super::os::process;
 use super::shared::Shared;
 use super::threads::control::Control;
@@ -25,9 +25,9 @@ pub(super) async fn watch(control: Rc<Control>) {
     loop {
         // A file system that hangs must not stop the control plane.
         let folder = shared.config.data_dir.clone();
-        let disk = spawn_blocking(move || statvfs(&folder).ok()).await.ok().flatten();
-        shared.stats.gauges.set_process(process::sample(disk.as_ref()));
-        if let Some(room) = disk.map(|disk| measure(shared, &disk))
+        let disk = spawn_blocking(move || Size::of(&folder).ok()).await.ok().flatten();
+        shared.stats.gauges.set_process(process::sample(disk.flatten().map(|size| size.free)));
+        if let Some(room) = disk.map(|disk| measure(shared, disk.unwrap_or(Size::AMPLE)))
             && told.is_none_or(|told| told.differs_from(&room))
         {
             told = Some(room);
@@ -37,9 +37,8 @@ pub(super) async fn watch(control: Rc<Control>) {
     }
 }
 
-fn measure(shared: &Shared, disk: &StatVfs) -> Room {
+fn measure(shared: &Shared, Size { free, total }: Size) -> Room {
     let (gauges, budget) = (&shared.stats.gauges, shared.memory.budget());
-    let [free, total] = [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
     let segment = budget.segment_bytes(shared.config.segment_bytes);
     let live = gauges.figure("storage_live_bytes");
     let dead = gauges.figure("storage_file_bytes").saturating_sub(live + OPEN_SEGMENTS * segment);

@@ -20,6 +20,7 @@ use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
 use super::handles::{Handles, Purpose};
+use super::volume::{Size, reserve};
 use crate::os::fd_limit;
 
 /// The result of a disk operation.
@@ -203,12 +204,9 @@ impl Files {
     }
 
     fn space(&self) -> DiskResult {
-        let stat = rustix::fs::statvfs(&*self.folder)
-            .map_err(|error| failure(&self.folder, &error.into()))?;
-        Ok(DiskDone::Space {
-            free: stat.f_bavail.saturating_mul(stat.f_frsize),
-            total: stat.f_blocks.saturating_mul(stat.f_frsize),
-        })
+        let size = Size::of(&self.folder).map_err(|error| failure(&self.folder, &error))?;
+        let Size { free, total } = size.unwrap_or(Size::AMPLE);
+        Ok(DiskDone::Space { free, total })
     }
 
     fn handle(&self, file: FileName, purpose: Purpose) -> io::Result<Arc<File>> {
@@ -251,24 +249,6 @@ fn options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).mode(0o600);
     options
-}
-
-/// Preallocates a file where supported, so that its space is contiguous and guaranteed.
-#[cfg(target_os = "linux")]
-fn reserve(file: &File, bytes: u64) -> io::Result<()> {
-    use rustix::fs::{FallocateFlags, fallocate};
-
-    match fallocate(file, FallocateFlags::empty(), 0, bytes) {
-        Err(error @ (Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
-        // Not every file system supports it; writes then allocate the space.
-        Ok(()) | Err(_) => Ok(()),
-    }
-}
-
-/// Other systems allocate space as they write.
-#[cfg(not(target_os = "linux"))]
-fn reserve(_: &File, _: u64) -> io::Result<()> {
-    Ok(())
 }
 
 fn write_zeros(file: &File, offset: u64, bytes: usize) -> io::Result<()> {

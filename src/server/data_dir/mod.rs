@@ -14,6 +14,7 @@ mod handles;
 pub(super) mod identity;
 pub(super) mod restored;
 pub(super) mod token_history;
+pub(super) mod volume;
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Seek, Write};

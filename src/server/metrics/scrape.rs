@@ -40,6 +40,7 @@ use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
 
 use super::ShardMetrics;
 use super::exposition::{Exposition, Labels, Sample};
+use crate::data_dir::volume::Size;
 use crate::logging;
 use crate::os::process::resident_bytes;
 use crate::shared::{Shared, Stage};
@@ -189,10 +190,9 @@ fn memory(out: &mut Exposition, shared: &Shared) {
 
 fn storage(out: &mut Exposition, shared: &Shared) {
     let wal = *shared.stats.log_status.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Ok(disk) = rustix::fs::statvfs(&shared.config.data_dir) {
-        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        out.gauge("peerage_disk_size_bytes", "Size of the file system.", bytes(disk.f_blocks));
-        out.gauge("peerage_disk_free_bytes", "Free space on it.", bytes(disk.f_bavail));
+    if let Ok(Some(disk)) = Size::of(&shared.config.data_dir) {
+        out.gauge("peerage_disk_size_bytes", "Size of the file system.", disk.total);
+        out.gauge("peerage_disk_free_bytes", "Free space on it.", disk.free);
     }
     out.gauge("peerage_disk_full", "1 while new values are refused for lack of space.", wal.full);
     out.gauge("peerage_storage_file_bytes", "Size of all segments.", wal.file_bytes);

@@ -12,10 +12,10 @@ const TICK_MS: u64 = 10;
 /// Room for a whole file. These report no length, and would be read in many small steps.
 const FILE_BYTES: usize = 4_096;
 
-pub(crate) fn sample(disk: Option<&rustix::fs::StatVfs>) -> Process {
+pub(crate) fn sample(disk_free_bytes: Option<u64>) -> Process {
     let stat = Stat::from_file("/proc/self/stat").ok();
     Process {
-        disk_free_bytes: disk.map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
+        disk_free_bytes,
         id: Some(std::process::id()),
         resident_bytes: resident_bytes(),
         cpu_ms: stat.map(|stat| (stat.utime * TICK_MS, stat.stime * TICK_MS)),
