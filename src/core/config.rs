@@ -51,7 +51,7 @@ pub struct Config {
     pub insecure_i_know: bool,
     /// Failure domain.
     pub zone: String,
-    /// Shard threads, 1 to 64. Default: cores - 1, at least 1.
+    /// Shard threads, 1 to 64. Default: cores - 1, at most one for each 128 MiB of the budget.
     pub shards: Option<u16>,
     /// The durability level (fsync policy).
     pub durability: Durability,

@@ -396,9 +396,11 @@ pub const BATCHES_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
 pub const MEMORY_PERCENT: u64 = 60;
 /// Smallest memory budget, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 64 * 1024 * 1024;
+/// By default, a node runs at most one shard for this many bytes of its budget.
+pub const SHARD_MEMORY_BYTES: usize = 128 * 1024 * 1024;
 /// How full the memory for keys is, in percent, when a node starts to warn.
 pub const MEMORY_WARNING_PERCENT: u64 = 85;
-/// How full a shard's memory for keys is, in percent, when it starts to evict.
+/// How full a node's memory for keys is, in percent, when it starts to evict.
 pub(crate) const EVICTION_MEMORY_PERCENT: usize = 80;
 /// The same when writes start to wait for evictions.
 pub(crate) const EVICTION_URGENT_PERCENT: usize = 88;

@@ -35,7 +35,8 @@ use crate::shard::{
     Ticket,
 };
 use crate::store::{
-    DiskDone, DiskError, ReadId, ReadRequest, Store, StoreCheck, WalBatch, WalNotification,
+    DiskDone, DiskError, Holdings, OtherShards, ReadId, ReadRequest, Store, StoreCheck, WalBatch,
+    WalNotification,
 };
 use crate::time::{ClockCheck, ClockRange, Mono, Now, earliest};
 
@@ -305,12 +306,21 @@ impl Worker {
         self.shard.set_full_members(nodes);
     }
 
-    /// The memory that the store cannot give up, in thousandths of its budget, and whether it
-    /// refuses new values for lack of memory.
+    /// What this shard takes of the node's budget.
+    pub fn holdings(&self) -> Holdings {
+        self.store.holdings()
+    }
+
+    /// Lets this shard use what the others leave of the budget. Until then it has only its share.
+    pub fn set_other_shards(&mut self, others: OtherShards) {
+        self.store.budget.others = others;
+    }
+
+    /// The memory that the node's stores cannot give up, in thousandths of their budget, and whether
+    /// this one refuses new values for lack of memory.
     pub fn memory_fill(&self) -> (usize, bool) {
-        let per_mille =
-            self.store.needed_bytes().saturating_mul(1_000) / self.store.budget.max.max(1);
-        (per_mille, self.store.is_out_of_memory())
+        let (needed, max) = self.store.node_fill();
+        (needed.saturating_mul(1_000) / max.max(1), self.store.is_out_of_memory())
     }
 
     /// Applies changed settings. The value caches shrink in the next turn, and the shard's tables
@@ -352,9 +362,13 @@ impl Worker {
         self.shard.take_site_lags()
     }
 
-    /// See [`Shard::review`]. Call it a few times a second.
+    /// See [`Shard::review`]. Call it a few times a second, so that an idle shard too returns the
+    /// memory that it has borrowed.
     pub fn review(&mut self, now: Now) -> ShardStatus {
-        self.shard.review(now, &mut self.store)
+        let status = self.shard.review(now, &mut self.store);
+        self.store.set_evictable_keys(status.evictable_keys);
+        self.store.fit_caches();
+        status
     }
 
     /// See [`Shard::begin_stop`].

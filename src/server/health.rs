@@ -87,7 +87,7 @@ impl Health {
         shard.disk_wait.set(status.disk_wait.map(|(progress, _)| progress));
     }
 
-    /// Publishes how full a shard's memory is, and whether it refuses values. Returns whether it
+    /// Publishes how full a shard finds the memory, and whether it refuses values. Returns whether it
     /// has just run out of memory or got room again.
     pub(super) fn set_memory(&self, shard: ShardId, (per_mille, refuses): (usize, bool)) -> bool {
         let (shard, per_mille) = (&self.shards[usize::from(shard.0)], per_mille as u64);
@@ -103,7 +103,7 @@ impl Health {
         self.disk_busy.set(since.map(|time| time.0));
     }
 
-    /// The memory that the fullest shard cannot give up, in thousandths of its budget.
+    /// The memory that the stores cannot give up, in thousandths of their budget.
     pub(super) fn fill_per_mille(&self) -> u64 {
         self.shards.iter().map(|shard| shard.fill_per_mille.load(Relaxed)).max().unwrap_or(0)
     }

@@ -23,6 +23,7 @@ mod options;
 mod os;
 mod panic;
 mod peer;
+mod pool;
 mod reload;
 mod room;
 mod search;

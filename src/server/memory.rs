@@ -4,7 +4,7 @@
 //! rest is for the stores (index, caches, pending puts). Above that, new values are refused with
 //! `out_of_memory`, while reads and deletes continue. Source of the default: ours.
 //!
-//! The shards share the stores' part equally. A shard's part holds:
+//! The shards borrow from the stores' part as they need (`pool.rs`). It holds:
 //!
 //! * the index, at 37 bytes a key, and the expiry schedule, at 20 bytes for a key with a TTL;
 //! * filters and bitmaps for compaction: 2.5 bytes a record, and 1/64 of the WAL written since
@@ -30,17 +30,21 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use peerage_core::config::Config;
 use peerage_core::limits::{
-    DOT_LOG_ENTRIES_MAX, MEMORY_BYTES_MIN, MEMORY_PERCENT, SEGMENT_BYTES_FIRST,
+    DOT_LOG_ENTRIES_MAX, MEMORY_BYTES_MIN, MEMORY_PERCENT, SEGMENT_BYTES_FIRST, SHARD_MEMORY_BYTES,
+    SHARDS_MAX,
 };
 use peerage_core::shard::{Meter, ShardId};
 
 use super::os::cgroup;
 use super::peer::queue::LinkMemory;
+use super::pool::Pool;
 
 /// The assumed memory size if the system does not report one, in bytes.
 const UNKNOWN_BYTES: u64 = 1024 * 1024 * 1024;
 /// Below this budget in bytes, the allocator trades speed for memory.
 const SMALL_BYTES: usize = 1024 * 1024 * 1024;
+/// The same for a shard's part of the budget.
+const SMALL_SHARD_BYTES: usize = 256 * 1024 * 1024;
 /// Clients get at most 1/`CLIENT_SHARE` of the budget.
 const CLIENT_SHARE: usize = 4;
 /// A segment is at most 1/`SEGMENT_SHARE` of the budget. Recovery holds two in memory, with as much
@@ -65,6 +69,9 @@ pub(crate) struct Budget {
 pub(crate) struct Memory {
     /// The whole budget, and the share for client buffers.
     budget: (AtomicUsize, AtomicUsize),
+    /// The bytes that neither clients nor stores may use; see [`Budget::without`].
+    withheld: usize,
+    pub(crate) pool: Pool,
     taken: Vec<(AtomicUsize, AtomicUsize)>,
     /// The subscriptions and watched keys of all connections, which count as client memory.
     pub(crate) connection_state: Meter,
@@ -81,19 +88,31 @@ pub(crate) struct Memory {
 /// Returns free memory to the operating system. Recovery needs more memory than it leaves in use,
 /// and the allocator would otherwise keep it.
 pub(crate) fn release_to_os() {
+    collect(true);
+}
+
+/// Returns the memory that has been free for a while. The allocator does that only as it is used,
+/// and only the thread that owns a page notices what other threads have freed there.
+pub(crate) fn release_unused() {
+    collect(false);
+}
+
+fn collect(is_forced: bool) {
     // SAFETY: any thread may call it at any time; it touches only what is free.
     #[expect(unsafe_code, reason = "the allocator has no other interface for it")]
     unsafe {
-        libmimalloc_sys::mi_collect(true);
+        libmimalloc_sys::mi_collect(is_forced);
     }
 }
 
 /// Makes the allocator hold little beyond what is in use, if the budget is small. Its defaults,
-/// huge pages and keeping free memory for a second, are faster but cost a hundred megabytes.
+/// huge pages and keeping free memory for a second, are faster but cost a hundred megabytes, and
+/// up to fifty for each shard.
 pub fn tune_allocator(config: &Config) {
     /// mimalloc's option `purge_delay`, which its bindings do not name.
     const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-    if Budget::of(config).total >= SMALL_BYTES {
+    let shards = usize::from(crate::shard_count(config));
+    if Budget::of(config).total >= SMALL_BYTES.max(shards * SMALL_SHARD_BYTES) {
         return;
     }
     // SAFETY: setting an option races only with its readers, and no other thread allocates yet.
@@ -128,6 +147,18 @@ impl Budget {
         Self::divided(usize::try_from(bytes).unwrap_or(usize::MAX), config.client_bytes_max)
     }
 
+    /// Takes bytes from the stores, so that a test fills them with few keys.
+    pub(crate) fn without(self, withheld: usize) -> Self {
+        Self { stores: self.stores.saturating_sub(withheld), ..self }
+    }
+
+    /// The default number of shards. One core is left to the log, the control thread and the kernel.
+    /// Each shard has buffers and a heap of its own, so a small budget cannot afford many.
+    pub(crate) fn shards(self, cores: usize) -> u16 {
+        let shards = cores.saturating_sub(1).min(self.total / SHARD_MEMORY_BYTES);
+        u16::try_from(shards).unwrap_or(SHARDS_MAX).clamp(1, SHARDS_MAX)
+    }
+
     /// The size up to which segments grow, given the setting.
     pub(crate) fn segment_bytes(self, setting: u64) -> u64 {
         setting.min((self.total as u64 / SEGMENT_SHARE).max(SEGMENT_BYTES_FIRST))
@@ -150,6 +181,8 @@ impl Memory {
         let links = Arc::new(LinkMemory::new(budget.total));
         Self {
             budget: (budget.total.into(), budget.clients.into()),
+            withheld: budget.total - budget.clients - budget.stores,
+            pool: Pool::default(),
             taken,
             links,
             connection_state: Meter::default(),
@@ -162,7 +195,7 @@ impl Memory {
     pub(crate) fn budget(&self) -> Budget {
         let total = self.budget.0.load(Ordering::Relaxed);
         let clients = self.budget.1.load(Ordering::Relaxed);
-        Budget { total, clients, stores: total.saturating_sub(clients) }
+        Budget { total, clients, stores: total.saturating_sub(clients) }.without(self.withheld)
     }
 
     pub(crate) fn set_budget(&self, budget: Budget) {
@@ -272,6 +305,13 @@ mod tests {
             (budget.segment_bytes(peerage_core::limits::SEGMENT_BYTES) >> 20, budget.dots_named())
         };
         assert_eq!([64, 512].map(sizes), [(8, DOT_LOG_ENTRIES_MAX / 8), (64, DOT_LOG_ENTRIES_MAX)]);
+    }
+
+    #[test]
+    fn the_default_shards_fit_both_the_cores_and_the_memory() {
+        let shards = |(cores, mib): (usize, usize)| Budget::divided(mib << 20, 0).shards(cores);
+        let machines = [(1, 4_096), (8, 4_096), (64, 64), (64, 1_228), (256, 65_536)];
+        assert_eq!(machines.map(shards), [1, 7, 1, 9, SHARDS_MAX]);
     }
 
     #[test]

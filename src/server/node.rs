@@ -164,7 +164,7 @@ impl Node {
         let restored = restored::open(&config.data_dir, options.is_restored)?;
         let name = directory.identity.name.clone();
         let shards = shard_count(&config);
-        let mut wal = open_wal(&config, &directory, shards, clock)?;
+        let mut wal = open_wal(&config, &options, &directory, shards, clock)?;
         let recovered = wal.take_recovered();
         let zone = qualified_zone(options.site.as_deref().unwrap_or(SITE_DEFAULT), &config.zone);
         let config = Config { zone, ..config };
@@ -523,7 +523,8 @@ fn check_site(config: &Config, options: &NodeOptions) -> Result<(), String> {
 
 /// The number of shard threads that a node with these settings runs.
 pub fn shard_count(config: &Config) -> u16 {
-    config.shards.unwrap_or_else(shards_default)
+    let cores = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    config.shards.unwrap_or_else(|| Budget::of(config).shards(cores()))
 }
 
 /// The memory budget of a node with these settings, in bytes.
@@ -609,13 +610,6 @@ fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(char::is_control)
 }
 
-/// Cores - 1, at least 1: the last core is for the log, the control thread and the kernel.
-fn shards_default() -> u16 {
-    let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let shards = u16::try_from(cores - 1).unwrap_or(limits::SHARDS_MAX);
-    shards.clamp(1, limits::SHARDS_MAX)
-}
-
 fn random() -> Result<u64, StartError> {
     SysRng
         .try_next_u64()
@@ -682,11 +676,12 @@ fn http_connections(config: &Config) -> usize {
 
 fn open_wal(
     config: &Config,
+    options: &NodeOptions,
     directory: &Directory,
     shards: u16,
     clock: Clock,
 ) -> Result<OpenWal, StartError> {
-    let budget = Budget::of(config);
+    let budget = Budget::of(config).without(options.withheld_bytes);
     let settings = WalConfig {
         node: directory.identity.node,
         shards,
@@ -783,7 +778,7 @@ fn share(
     let exposure = exposure(&config, options);
     let for_http = addresses.http.as_ref().map_or(0, |_| http_connections(&config));
     let admission = Admission::new(Bounds::of(&config, shards, for_http));
-    let memory = Memory::new(Budget::of(&config), shards);
+    let memory = Memory::new(Budget::of(&config).without(options.withheld_bytes), shards);
     Shared {
         host: addresses.host.clone(),
         advertised_port: addresses.client_port,

@@ -54,6 +54,8 @@ pub struct NodeOptions {
     pub keyspace_events: EventFlags,
     /// The size of the pages of collections, if it is not the usual one.
     pub page_bytes: Option<usize>,
+    /// For tests: the bytes of the memory budget that the stores may not use.
+    pub withheld_bytes: usize,
 }
 
 impl Default for NodeOptions {
@@ -82,6 +84,7 @@ impl Default for NodeOptions {
             slow_log: SlowLogSettings::default(),
             keyspace_events: EventFlags::default(),
             page_bytes: None,
+            withheld_bytes: 0,
         }
     }
 }

@@ -53,8 +53,8 @@ impl Shared {
         let config = Config { memory_bytes, sync_bytes_per_s, ..self.config.clone() };
         node::check(&config)?;
         memory::warn_if_over_limit(&config);
-        let budget = Budget::of(&config);
-        self.memory.set_budget(budget);
+        self.memory.set_budget(Budget::of(&config));
+        let budget = self.memory.budget();
         let limits = WorkerLimits {
             memory_bytes: budget.stores / self.shards.len(),
             cache_bytes: budget.stores / CACHE_SHARE / self.shards.len(),

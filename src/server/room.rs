@@ -43,7 +43,6 @@ fn measure(shared: &Shared, Size { free, total }: Size) -> Room {
     let live = gauges.figure("storage_live_bytes");
     let dead = gauges.figure("storage_file_bytes").saturating_sub(live + OPEN_SEGMENTS * segment);
     let usable = free.saturating_add(dead).saturating_sub(reserve_bytes(segment, total, 0));
-    // By the fullest shard, which is the first to refuse keys.
     let stores = budget.stores as u64;
     let memory = stores / 1_000 * shared.health.fill_per_mille();
     let unless = |full: &str, bytes| if gauges.figure(full) > 0 { 0 } else { bytes };

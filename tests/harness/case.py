@@ -70,8 +70,8 @@ class Case(unittest.TestCase):
         return flags, {role: token.strip() for role, token in tokens.items()}
 
 
-#: Keys with one tag go to one shard, which these flags give only a megabyte.
-LITTLE_MEMORY = ("--memory-bytes", "64MiB", "--shards", 48, "--durability", "os")
+#: These flags leave a megabyte for keys.
+LITTLE_MEMORY = ("--memory-bytes", "64MiB", "--withheld-mib", 47, "--durability", "os")
 
 
 def add_tagged_keys(node, first, count):

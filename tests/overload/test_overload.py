@@ -125,7 +125,8 @@ class IdleNode(Case):
 
 class Evicting(Case):
     def test_batches_wait_for_the_evictions_of_another_shard(self):
-        node = self.cluster(3, "--memory-bytes", "64MiB", "--shards", 24, "--partitions", 64)[0]
+        flags = ("--memory-bytes", "64MiB", "--withheld-mib", 45, "--shards", 3)
+        node = self.cluster(3, *flags, "--partitions", 64)[0]
         node.cli("bucket", "set", "db3", "--evict")
         with node.connect(3) as client:
             for first in range(0, 75_000, 250):

@@ -192,7 +192,7 @@ class Settings(Case):
         reload(node, logged)
 
     def test_a_full_node_takes_keys_once_its_budget_is_raised(self):
-        node = self.start('memory_bytes = "64MiB"', "--shards", 48, "--durability", "os")
+        node = self.start('memory_bytes = "64MiB"', "--withheld-mib", 47, "--durability", "os")
         firsts = itertools.count(0, 1000)
 
         def is_full():

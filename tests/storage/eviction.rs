@@ -1,5 +1,5 @@
 //! Evicting buckets on nodes that are short of memory or disk space, and the removal of buckets.
-//! Most keys have one `{tag}`, so that they fill one shard's small part of the budget.
+//! Most keys have one `{tag}`, so that one shard borrows most of the budget.
 
 use std::ops::Range;
 
@@ -12,10 +12,10 @@ use crate::harness::{
     wait_for,
 };
 
-const SMALL: [&str; 4] = ["--memory-bytes", "64MiB", "--shards", "64"];
+const SMALL: [&str; 4] = ["--memory-bytes", "64MiB", "--withheld-mib", "47"];
 const COMMON: [&str; 4] = ["--durability", "os", "--partitions", "16"];
-/// More keys than one shard's part of the memory holds.
-const SHARD_KEYS: usize = 48 * 1024 * 1024 / 64 / 37;
+/// More keys than the memory holds that is not withheld.
+const NODE_KEYS: usize = 1024 * 1024 / 37;
 const PIPELINE: usize = 250;
 const DURABLE: Range<usize> = 0..500;
 
@@ -88,11 +88,13 @@ fn info(node: &Node, name: &str) -> usize {
 
 #[test]
 fn a_cache_outgrows_the_memory_and_keeps_its_hot_keys_and_other_buckets() {
-    let mut node = Node::cluster(1, &[SMALL, COMMON].concat()).remove(0);
+    let mut node =
+        Node::cluster(1, &[SMALL, COMMON, ["--shards", "2", "--segment-bytes", "1MiB"]].concat())
+            .remove(0);
     bucket(&node, 0, "create cache --evict");
     for_keys(&mut node.resp(), "SET", DURABLE, &[b"durable"]);
     let (mut cache, hot) = (in_bucket(&node, "cache"), 0..50);
-    let written = rounds(2, 2, 10) * SHARD_KEYS;
+    let written = rounds(2, 2, 10) * NODE_KEYS;
     for first in (0..written).step_by(1_000) {
         // After a restart, the index must know the buckets of the recovered keys.
         if first == 10_000 {
@@ -108,8 +110,8 @@ fn a_cache_outgrows_the_memory_and_keeps_its_hot_keys_and_other_buckets() {
         assert!(memory["fill_percent"].as_u64().unwrap() < 100, "{memory}");
     }
     let kept = usize::try_from(cache.say_with_retries("DBSIZE").int()).unwrap();
-    assert!((SHARD_KEYS / 2..SHARD_KEYS).contains(&kept), "{kept}");
-    assert!(info(&node, "evicted_keys") > SHARD_KEYS);
+    assert!((NODE_KEYS / 2..NODE_KEYS).contains(&kept), "{kept}");
+    assert!(info(&node, "evicted_keys") > NODE_KEYS);
     assert!(count(&mut cache, 1_000..2_000, b"cached") < 500);
     assert_eq!(count(&mut cache, written - 20..written, b"cached"), 20);
     assert_eq!(count(&mut node.resp(), DURABLE, b"durable"), DURABLE.len());

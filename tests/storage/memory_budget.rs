@@ -1,5 +1,5 @@
-//! Nodes at their memory budget. Keys with one `{tag}` go to one shard, and with many shards that
-//! shard's part of the budget is small enough to be filled quickly.
+//! Nodes at their memory budget. Most of it is withheld, so that it is filled quickly. Keys with one
+//! `{tag}` go to one shard, which has to borrow from the other.
 
 use std::ops::Range;
 
@@ -8,10 +8,10 @@ use serde_json::json;
 use crate::harness::resp::encode;
 use crate::harness::{Node, Value, expect_exit, has, run, skip_if_small, wait_for};
 
-const SMALL: [&str; 4] = ["--memory-bytes", "64MiB", "--shards", "48"];
-const COMMON: [&str; 4] = ["--durability", "os", "--partitions", "16"];
-/// A shard's part of the memory for keys.
-const SHARD_BYTES: u64 = 1024 * 1024;
+const SMALL: [&str; 6] = ["--memory-bytes", "64MiB", "--withheld-mib", "47", "--shards", "2"];
+const COMMON: [&str; 6] = ["--durability", "os", "--partitions", "16", "--segment-bytes", "1MiB"];
+/// The memory for keys.
+const STORE_BYTES: u64 = 1024 * 1024;
 const PIPELINE: u64 = 250;
 
 /// Pipelines a command for each of these keys, and returns the errors.
@@ -40,7 +40,7 @@ fn apply(node: &Node, keys: Range<u64>, command: &str, rest: &[&str]) {
 fn fill(node: &Node, write: impl Fn(Range<u64>)) -> u64 {
     let mut keys = 0;
     while node.status()["memory"]["full"] == 0 {
-        assert!(keys < SHARD_BYTES / 16, "{keys} keys have not filled the node");
+        assert!(keys < STORE_BYTES / 16, "{keys} keys have not filled the node");
         write(keys..keys + PIPELINE);
         keys += PIPELINE;
     }
@@ -54,7 +54,7 @@ fn keys_with_a_ttl_count_against_the_budget_until_they_are_deleted() {
     }
     let mut node = Node::cluster(1, &[SMALL, COMMON].concat()).remove(0);
     let keys = fill(&node, |keys| drop(for_keys(&node, keys, "SET", &["v", "EX", "3600"])));
-    assert!(SHARD_BYTES / keys >= 55, "{keys} keys fit");
+    assert!(STORE_BYTES / keys >= 55, "{keys} keys fit");
     let fill_percent = |node: &Node| node.status()["memory"]["fill_percent"].as_u64().unwrap();
     let restart = |node: &mut Node| {
         assert!(node.stop().success());
@@ -66,7 +66,7 @@ fn keys_with_a_ttl_count_against_the_budget_until_they_are_deleted() {
     apply(&node, 0..keys, "DEL", &[]);
     wait_for("the memory to be free", || (fill_percent(&node) < 5).then_some(()));
     restart(&mut node);
-    assert!(node.status()["memory"]["store_bytes"].as_u64().unwrap() < SHARD_BYTES / 4);
+    assert!(node.status()["memory"]["store_bytes"].as_u64().unwrap() < STORE_BYTES / 4);
 }
 
 #[test]

@@ -66,6 +66,9 @@ pub(crate) struct Serve {
     /// For tests: the size of the pages of collections, so that small ones have deep trees
     #[arg(long, value_name = "BYTES", env = "PEERAGE_COLLECTION_PAGE_BYTES", hide = true)]
     collection_page_bytes: Option<u16>,
+    /// For tests: memory of the budget that keys may not use, so that a few of them fill the node
+    #[arg(long, value_name = "MIB", default_value_t = 0, hide = true)]
+    withheld_mib: u16,
 }
 
 impl Serve {
@@ -83,6 +86,7 @@ impl Serve {
             let mut reloader = Reloader::new(self.settings.clone(), &loaded)?;
             let Loaded { config, mut options, requested, .. } = loaded;
             options.page_bytes = self.collection_page_bytes.map(usize::from);
+            options.withheld_bytes = usize::from(self.withheld_mib) << 20;
             let node = start(config.clone(), options).await?;
             logging::status(&start_line(&node, &config));
             if let Some(url) = node.http_url() {

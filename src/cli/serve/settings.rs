@@ -104,7 +104,7 @@ pub(crate) struct Settings {
     /// Failure domain within the site, such as a rack or data centre [default: default]
     #[arg(long, env = "PEERAGE_ZONE", hide_env_values = true)]
     zone: Option<String>,
-    /// Shard threads, 1 to 64 [default: cores - 1, at least 1]
+    /// Shard threads, 1 to 64 [default: cores - 1, at most one for each 128 MiB of the budget]
     #[arg(long, value_name = "N", env = "PEERAGE_SHARDS", hide_env_values = true)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::SHARDS_MAX)))]
     shards: Option<u16>,

@@ -60,6 +60,7 @@ pub use messages::{
     WalConfig, WalError, WalNotification, WalStatus,
 };
 pub use table::Store;
+pub use table::budget::{Holdings, OtherShards};
 pub(crate) use table::invariants::StoreCheck;
 pub use wal::Wal;
 pub use wal::invariants::WalCheck;

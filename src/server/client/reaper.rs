@@ -71,6 +71,7 @@ pub(crate) async fn sweep(shell: Rc<Shell>) {
         // Publish memory use: disconnects may have been the thread's last activity.
         shell.publish_client_memory();
         shell.review_status();
+        crate::memory::release_unused();
         shell.publish_sentinel_news();
         let mut stalled_clients = Vec::new();
         let mut rested = clock.mono();

@@ -177,7 +177,7 @@ fn memory(out: &mut Exposition, shared: &Shared) {
     ];
     out.family(Gauge, "peerage_memory_used_bytes", "Use of the memory budget.", by("use", used));
     let fill = Sample::thousandths(shared.health.fill_per_mille().cast_signed());
-    out.gauge("peerage_memory_fill_ratio", "How full the fullest shard is, without caches.", fill);
+    out.gauge("peerage_memory_fill_ratio", "How full the memory for keys is.", fill);
     let is_full = shared.stats.gauges.conditions().has(Condition::OutOfMemory);
     out.gauge("peerage_memory_full", "1 while new values are refused for lack of memory.", is_full);
     let help = "Partial requests that were refused to free their memory.";

@@ -22,7 +22,7 @@ use peerage_core::hash::PartitionId;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
 use peerage_core::redis::pubsub::Publishing;
 use peerage_core::shard::{Direct, Divergence, HintsHeld, Input, Message, ShardId, Ticket};
-use peerage_core::store::{DiskDone, ReadId, ReadRequest, WalNotification};
+use peerage_core::store::{DiskDone, OtherShards, ReadId, ReadRequest, WalNotification};
 use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
 use peerage_core::turn::{Turn, Worker, WorkerLimits};
 use peerage_core::wire::stats::RequestCounters;
@@ -49,8 +49,12 @@ use crate::data_dir::files::DiskResult;
 use crate::os::sched;
 use crate::peer::links;
 use crate::peer::links::LinkSocket as LinkSeat;
+use crate::pool::Published;
 use crate::shared::{Shared, Stage};
 use crate::{health, panic};
+
+/// A shard's figures of the other shards are off by at most 1/`GRAIN_SHARE` of the stores' budget.
+const GRAIN_SHARE: usize = 256;
 
 /// A message from another thread to a shard thread.
 #[derive(Debug)]
@@ -126,6 +130,7 @@ pub(crate) struct Shell {
     /// threshold, which is half of the node's client budget.
     pub(crate) kept: Rc<Cell<usize>>,
     pub(crate) kept_part: Cell<usize>,
+    holdings: Published,
     pub(crate) line: WaitQueue,
     pub(crate) throttle: RefCell<Throttle>,
     /// The permits of started requests that have no connection here, by slot and number.
@@ -180,6 +185,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Rc::default(),
         kept_part: Cell::new(shared.memory.pressure_part()),
+        holdings: Published::default(),
         line: WaitQueue::default(),
         throttle: RefCell::new(Throttle::new(shared.shards.len())),
         detached_permits: RefCell::default(),
@@ -263,6 +269,7 @@ impl Shell {
         shared.stats.metrics.inputs.add(taken.len() as u64);
         let now = shared.clock.now();
         let evicted = worker.evicted();
+        self.share_budget(worker, true);
         self.pass_subscriptions(worker);
         self.pass_interests(worker);
         step(worker, now, taken, turn);
@@ -328,8 +335,9 @@ impl Shell {
     pub(crate) fn review_status(&self) {
         let (shared, now) = (&self.shared, self.shared.clock.now());
         let worker = &mut self.shard_state.borrow_mut().worker;
-        shared.health.on_alive(self.id, now.mono);
         let status = worker.review(now);
+        self.share_budget(worker, false);
+        self.publish_health(now.mono, worker);
         shared.health.set_status(self.id, &status);
         health::publish_flushes(shared, self.id, &status);
         if status.has_data && !shared.health.has_data.swap(true, Ordering::Relaxed) {
@@ -348,11 +356,22 @@ impl Shell {
         let shared = &self.shared;
         worker.set_log_memory(shared.memory.wal.load(Ordering::Relaxed) / shared.shards.len());
         worker.set_link_memory(shared.memory.links.bytes() / shared.shards.len());
+        self.share_budget(worker, true);
         shared.memory.set_store(self.id, worker.memory_bytes());
         shared.memory.set_clients(self.id, self.kept.get());
         shared.health.on_alive(self.id, now);
         if shared.health.set_memory(self.id, worker.memory_fill()) {
             health::review(shared);
+        }
+    }
+
+    /// Exchanges holdings with the other shards. With `is_rough`, small changes stay unpublished.
+    fn share_budget(&self, worker: &mut Worker, is_rough: bool) {
+        let (memory, shards) = (&self.shared.memory, self.shared.shards.len());
+        if shards > 1 {
+            let grain = if is_rough { memory.budget().stores / GRAIN_SHARE / shards } else { 0 };
+            let held = memory.pool.exchange(&self.holdings, worker.holdings(), grain);
+            worker.set_other_shards(OtherShards { count: shards - 1, held });
         }
     }
 

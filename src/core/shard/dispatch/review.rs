@@ -5,6 +5,7 @@ use crate::api::flush::FlushStatus;
 use crate::causality::NodeId;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::features::SpanningOp;
+use crate::shard::features::eviction::evictable_keys;
 use crate::shard::protocol::Output;
 use crate::shard::protocol::owners::Owner;
 use crate::shard::replica::partition::locks::LockingIntent;
@@ -20,6 +21,7 @@ pub struct ShardStatus {
     pub(crate) conditions: Vec<Condition>,
     pub(crate) has_stalled_log: bool,
     pub(crate) has_overdue_lock: bool,
+    pub(crate) evictable_keys: u64,
     /// Whether any of the shard's replicas has ever stored a write.
     pub has_data: bool,
     pub flushes: Vec<FlushStatus>,
@@ -63,6 +65,7 @@ impl Shard {
                 .collect(),
             has_stalled_log: self.features.consensus.client.stalls.review(now.mono),
             has_overdue_lock: self.features.consensus.has_overdue_lock(&cx),
+            evictable_keys: evictable_keys(&cx),
             disk_wait: put_wait.or_else(|| cx.reads_stalled_since().map(|since| (since.0, since))),
         }
     }

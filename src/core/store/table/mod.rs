@@ -7,7 +7,7 @@
 //!   key holds.
 //! - Clocks hold only durable dots, because compactions persist them as snapshots.
 
-mod budget;
+pub(super) mod budget;
 mod bulk;
 pub(super) mod clock_buffer;
 mod counts;
@@ -85,7 +85,7 @@ pub struct Store {
     last_capacity: BatchCapacity,
     tail: Tail,
     cache: Cache,
-    /// The maximum size of both caches together, in bytes.
+    /// This shard's share of the node's caches, in bytes.
     pub(crate) cache_max: usize,
     /// Records read from disk, pinned because the cache may not admit them. They stay until the
     /// turn after next, and while more reads are in flight. An input that needs several records
@@ -247,13 +247,7 @@ impl Store {
             *older = std::mem::take(recent);
             self.held_bytes = 0;
         }
-        // The caches get at most half of the remaining memory, so they never cause a write to be
-        // refused.
-        let others = self.needed_bytes() + self.pending_bytes;
-        let allowed = self.cache_max.min(self.budget.max.saturating_sub(others) / 2);
-        let allowed = allowed.saturating_sub(self.budget.queued());
-        self.tail.limit(tail_bytes(allowed));
-        self.cache.limit(allowed - tail_bytes(allowed));
+        self.fit_caches();
         let WalBatch { puts, freed, answers, .. } = &self.outgoing;
         if puts.is_empty() && freed.is_empty() && answers.is_empty() {
             return None;
@@ -982,7 +976,7 @@ impl Table for Store {
     }
 
     fn is_out_of_memory(&self) -> bool {
-        self.memory_bytes() + self.budget.charged() > self.budget.max
+        self.memory_bytes() + self.budget.charged() > self.budget.available()
     }
 
     fn pressure(&self) -> Pressure {

@@ -13,14 +13,29 @@ const MARGIN_SHARE: usize = 32;
 
 impl Store {
     pub(super) fn eviction_pressure(&self) -> Pressure {
-        let (needed, max) = (self.needed_bytes(), self.budget.max);
-        let excess = needed.saturating_sub(max / 100 * EVICTION_MEMORY_PERCENT);
+        let (needed, max) = self.node_fill();
+        let excess = self.own_part(needed.saturating_sub(max / 100 * EVICTION_MEMORY_PERCENT));
         let batch = (self.index.len() / BATCH_SHARE).min(EVICTIONS_MAX / 2);
         let keys = if excess > 0 { excess.div_ceil(ENTRY_BYTES) + batch } else { 0 };
         let is_urgent = needed > max / 100 * EVICTION_URGENT_PERCENT
-            || self.memory_bytes() + self.budget.charged() > max - max / MARGIN_SHARE
+            || self.memory_bytes() + self.budget.charged() + max / MARGIN_SHARE
+                > self.budget.available()
             || self.disk_excess.is_urgent
             || self.is_full();
         Pressure { keys: to_u64(keys), bytes: self.disk_excess.bytes, is_urgent }
+    }
+
+    /// This shard's part of the node's excess follows its part of the evictable keys. With less than
+    /// half of the average it evicts nothing, so that a large cache does not push out a small one.
+    fn own_part(&self, excess: usize) -> usize {
+        let own = self.budget.evictable;
+        let all = own + self.budget.others.held.evictable;
+        if excess == 0 || own == all {
+            excess
+        } else if self.budget.of_node(2 * own) < all {
+            0
+        } else {
+            excess.div_ceil(all / own)
+        }
     }
 }

@@ -48,17 +48,31 @@ impl Hand {
     fn begin_revolution(&mut self, cx: &mut Context<'_>) {
         let Some(layout) = cx.view.layout() else { return };
         self.buckets = cx.view.evicting_buckets();
-        let ready = cx.partitions.iter().filter(|owned| owned.may(Duty::Purge));
-        let mut ids: Vec<PartitionId> = ready.map(Partition::id).collect();
-        ids.retain(|&id| {
-            let has_keys = |&&bucket: &&BucketId| cx.table.count(id, bucket) > 0;
-            let mut buckets = self.buckets.iter().filter(has_keys);
-            buckets.any(|&bucket| levels::in_partition(cx.view, id, bucket, false).is_some())
-        });
+        let mut ids: Vec<PartitionId> = evictable(cx, &self.buckets).map(|(id, _)| id).collect();
+        ids.dedup();
         let order = *self.order.get_or_insert_with(|| cx.random.random::<u16>() | 1);
         ids.sort_unstable_by_key(|id| id.0.wrapping_add(1).wrapping_mul(order));
         self.ranges = ids.into_iter().map(|id| id.tokens(layout.partitions)).collect();
     }
+}
+
+/// The keys that the shard can evict now.
+pub(crate) fn evictable_keys(cx: &Context<'_>) -> u64 {
+    if !cx.view.has_evicting_buckets() {
+        return 0;
+    }
+    evictable(cx, &cx.view.evicting_buckets()).map(|(_, keys)| keys).sum()
+}
+
+/// The keys of each partition and bucket that has some which can be evicted now.
+fn evictable(cx: &Context<'_>, buckets: &[BucketId]) -> impl Iterator<Item = (PartitionId, u64)> {
+    let ready = cx.partitions.iter().filter(|owned| owned.may(Duty::Purge)).map(Partition::id);
+    let places = ready.flat_map(move |id| buckets.iter().map(move |&bucket| (id, bucket)));
+    places.filter_map(|(id, bucket)| {
+        let keys = cx.table.count(id, bucket);
+        (keys > 0 && levels::in_partition(cx.view, id, bucket, false).is_some())
+            .then_some((id, keys))
+    })
 }
 
 /// The keys that these buckets have in a partition.

@@ -41,6 +41,7 @@ use crate::shard::view::{Path, ShardView};
 use crate::time::Mono;
 use backpressure::HeldWrites;
 use collecting::{Collecting, Pages};
+pub(crate) use hand::evictable_keys;
 use hand::{Found, Hand};
 use uses::Uses;
 use window::{Start, Window};
