@@ -21,8 +21,7 @@
 //! A reload can change the budget. The bounds of segments, bitmaps, dot logs, HTTP buffers and the
 //! queue of the search index, and the tuning of the allocator, follow only at the next start.
 //!
-//! Log replay needs more than a running node: about 45 bytes for each key in the log, 18 more with
-//! a TTL, and about four segments. A deleted key counts until compaction has dropped its tombstone.
+//! Log replay needs about four segments, and a third of the stores' part besides the index.
 
 use std::path::Path;
 use std::sync::Arc;

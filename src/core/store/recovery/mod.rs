@@ -122,6 +122,9 @@ enum Step {
     SyncNames,
     Remove,
     SyncDir,
+    /// Read the first of these segments' sidecars for a later pass of the replay; holds the number
+    /// of failed attempts.
+    Revisit(VecDeque<Segment>, u8),
     Done,
 }
 
@@ -182,7 +185,6 @@ pub(super) struct Outcome {
 
 impl Recovery {
     pub(super) fn new(config: WalConfig) -> Self {
-        let replay = Replay::new(&config);
         Self {
             config,
             step: Step::List,
@@ -193,7 +195,7 @@ impl Recovery {
             held: Vec::new(),
             next_lsn: None,
             segments: Vec::new(),
-            replay,
+            replay: Replay::default(),
             tails: VecDeque::new(),
             torn: VecDeque::new(),
             torn_bytes: 0,
@@ -207,17 +209,9 @@ impl Recovery {
     pub(super) fn operation(&self) -> Option<DiskOp> {
         Some(match &self.step {
             Step::List => DiskOp::List,
-            Step::Manifest(_) => {
-                let length = self.files.get(&FileName::Manifest).copied().unwrap_or(0);
-                let length = u32::try_from(length).unwrap_or(u32::MAX);
-                DiskOp::Read { file: FileName::Manifest, offset: 0, length }
-            }
-            Step::Sidecar(segment) => {
-                let file = FileName::Sidecar(segment.number);
-                let length = self.files.get(&file).copied().unwrap_or(0);
-                let length = u32::try_from(length).unwrap_or(u32::MAX);
-                DiskOp::Read { file, offset: 0, length }
-            }
+            Step::Manifest(_) => self.read_whole(FileName::Manifest),
+            Step::Sidecar(segment) => self.read_whole(FileName::Sidecar(segment.number)),
+            Step::Revisit(segments, _) => self.read_whole(FileName::Sidecar(segments[0].number)),
             Step::Segment(reading) => reading.operation(),
             Step::Rewrite => {
                 let (file, offset, bytes) = self.tails.front().expect("there is a tail");
@@ -239,13 +233,24 @@ impl Recovery {
         })
     }
 
+    fn read_whole(&self, file: FileName) -> DiskOp {
+        let length = self.files.get(&file).copied().unwrap_or(0);
+        DiskOp::Read { file, offset: 0, length: u32::try_from(length).unwrap_or(u32::MAX) }
+    }
+
     /// Handles the completion of the current operation.
     pub(super) fn on_done(&mut self, result: Result<DiskDone, DiskError>) -> Result<(), WalError> {
         let step = std::mem::replace(&mut self.step, Step::Done);
         match (step, result) {
             (Step::Segment(reading), result) => self.on_segment(reading, result)?,
             (Step::Sidecar(segment), result) => self.on_sidecar(segment, result),
+            (Step::Revisit(segments, failed), result) => {
+                self.on_revisited(segments, failed, result)?
+            }
             (Step::List, Ok(DiskDone::Files(files))) => {
+                let sidecars =
+                    files.iter().filter(|(file, _)| matches!(file, FileName::Sidecar(_)));
+                self.replay = Replay::new(&self.config, sidecars.map(|(_, bytes)| bytes).sum());
                 self.files = files.into_iter().collect();
                 if self.files.contains_key(&FileName::Manifest) {
                     self.step = Step::Manifest(0);
@@ -275,7 +280,8 @@ impl Recovery {
                 self.step = if self.strays.is_empty() { Step::SyncDir } else { Step::Remove };
             }
             (Step::SyncNames, Ok(_)) if !self.strays.is_empty() => self.step = Step::Remove,
-            (Step::SyncNames | Step::SyncDir | Step::Done, Ok(_)) => {}
+            (Step::SyncNames | Step::SyncDir, Ok(_)) => self.end_pass(),
+            (Step::Done, Ok(_)) => {}
             (step, Err(error)) => {
                 let (doing, file) = self.describe(&step);
                 return Err(WalError::Io { doing, file, error });
@@ -322,6 +328,9 @@ impl Recovery {
             Step::List => ("listing", "the data directory".to_owned()),
             Step::Manifest(_) => ("reading", FileName::Manifest.to_string()),
             Step::Sidecar(segment) => ("reading", FileName::Sidecar(segment.number).to_string()),
+            Step::Revisit(segments, _) => {
+                ("reading", FileName::Sidecar(segments[0].number).to_string())
+            }
             Step::Segment(reading) => ("reading", reading.file().to_string()),
             Step::Rewrite => ("writing", "the last group of the log".to_owned()),
             Step::Zero => ("writing", torn()),
@@ -410,16 +419,13 @@ impl Recovery {
 
     /// Uses the sidecar if it is valid, and otherwise reads the segment.
     fn on_sidecar(&mut self, segment: Segment, result: Result<DiskDone, DiskError>) {
-        let summary = match result {
-            Ok(DiskDone::Bytes(bytes)) => Summary::decode(&bytes, self.config.node, &segment),
-            Ok(DiskDone::Done | DiskDone::Files(_) | DiskDone::Space { .. }) | Err(_) => None,
-        };
+        let summary = self.decode_sidecar(&segment, result);
         let is_full = segment.next != 0;
         let Some((summary, end)) = summary else {
             sometimes!("a sidecar was rejected");
             return self.read_segment(segment);
         };
-        self.replay.absorb(&segment, summary);
+        self.replay.absorb(&segment, summary, is_full);
         if !is_full {
             return self.read_segment(segment);
         }
@@ -437,6 +443,53 @@ impl Recovery {
             sidecar: self.files.get(&FileName::Sidecar(segment.number)).copied(),
         });
         self.next_segment();
+    }
+
+    fn decode_sidecar(
+        &self,
+        segment: &Segment,
+        result: Result<DiskDone, DiskError>,
+    ) -> Option<(Summary, u64)> {
+        let Ok(DiskDone::Bytes(bytes)) = result else { return None };
+        Summary::decode(&bytes, self.config.node, segment)
+    }
+
+    /// Ends a pass of the replay, and begins the next one if there is one.
+    fn end_pass(&mut self) {
+        let with_sidecar = self.segments.iter().filter(|it| it.sidecar.is_some());
+        let segments: VecDeque<Segment> = with_sidecar.map(|it| it.segment).collect();
+        while self.replay.end_pass() {
+            if !segments.is_empty() {
+                self.step = Step::Revisit(segments, 0);
+                return;
+            }
+        }
+    }
+
+    /// A sidecar that has gone bad since the first pass fails this start, and the next rejects it.
+    fn on_revisited(
+        &mut self,
+        mut segments: VecDeque<Segment>,
+        failed: u8,
+        result: Result<DiskDone, DiskError>,
+    ) -> Result<(), WalError> {
+        let Some((summary, _)) = self.decode_sidecar(&segments[0], result) else {
+            self.step = Step::Revisit(segments, failed + 1);
+            if may_read_again(failed + 1) {
+                return Ok(());
+            }
+            let (doing, file) = self.describe(&self.step);
+            let error = DiskError::Failed("it was intact a moment ago; start again".to_owned());
+            return Err(WalError::Io { doing, file, error });
+        };
+        self.replay.revisit(summary);
+        segments.pop_front();
+        if segments.is_empty() {
+            self.end_pass();
+        } else {
+            self.step = Step::Revisit(segments, 0);
+        }
+        Ok(())
     }
 
     fn read_segment(&mut self, segment: Segment) {

@@ -3,8 +3,13 @@
 //!
 //! Records arrive in any order, because compaction copies old ones to new files; the highest LSN
 //! wins. A lost record can win too, and its key then returns `Unknown` until it is written again.
+//!
+//! Finding the newest records takes memory for every key in the log, deleted ones included. If that
+//! is too much, the tokens are divided among several *passes*. Each pass adds its keys to the index,
+//! and the next reads the sidecars again. Segments without a sidecar are read only once.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 
 use bytes::Bytes;
 
@@ -13,7 +18,7 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::planted::{Bug, planted};
 use crate::shard::{HINT_BUCKET, MemoryBudget, REFUSED_BUCKET, Stamp, TOKEN_TOMBSTONE_BUCKET};
 use crate::store::disk::FileName;
-use crate::store::format::codec::to_usize;
+use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::commit::Name;
 use crate::store::format::location::Location;
 use crate::store::format::record::{Clocks, Kind, Seed, fold};
@@ -22,17 +27,27 @@ use crate::store::format::segment_reader::Contents;
 use crate::store::format::sidecar::{Draft, State, Summary};
 use crate::store::format::value::ValueId;
 use crate::store::messages::{CorruptRegion, Corruption, RecoveredShard, WalConfig};
-use crate::store::table::index::{Entry, Index};
+use crate::store::table::index::{Entry, PositionHint};
 use crate::store::table::values::References;
 use crate::store::table::{Store, TableParts};
 use crate::store::wal::bloom::Filter;
 use crate::time::Hlc;
 
+/// The drafts of one pass take at most about 1/`PASS_SHARE` of the tables' memory.
+const PASS_SHARE: u64 = 3;
+const PASSES_MAX: u64 = 64;
+
 /// The state accumulated during replay.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Replay {
-    /// Writes and tombstones, including lost ones, per shard.
-    drafts: Vec<Sorter<Draft>>,
+    /// For each pass, what has been found of each shard's keys.
+    passes: Vec<Vec<Keys>>,
+    /// The current pass.
+    pass: usize,
+    /// What the earlier passes have built of each shard's table, and its expiry times.
+    built: Vec<(TableParts, Vec<(Token, u64)>)>,
+    /// The live bytes of each segment that those passes have found.
+    live: BTreeMap<u32, u64>,
     /// The number and the written tokens of the newest hot segment that has any.
     newest_tokens: (u32, Vec<Token>),
     /// The tokens written in each segment; `tombstones` has each segment's tombstone bytes.
@@ -53,8 +68,6 @@ pub(in crate::store) struct Replay {
     stamps: Vec<Vec<(u64, Token, Stamp)>>,
     /// The idempotency records that each shard remembers.
     stamps_max: usize,
-    /// The earliest expiry that any record of a token has, per shard.
-    expiring: Vec<Sorter<(Token, u64)>>,
     /// The newest control record of each slot.
     pub(in crate::store) control: BTreeMap<u8, Control>,
     /// The LSN and location of each partition's newest clock snapshot.
@@ -74,6 +87,15 @@ pub(in crate::store) struct Replay {
     pub(in crate::store) records: u64,
     /// The corruption found.
     pub(in crate::store) damage: Corruption,
+}
+
+/// The keys of one shard in one pass.
+#[derive(Clone, Debug)]
+struct Keys {
+    /// Writes and tombstones, including lost ones.
+    drafts: Sorter<Draft>,
+    /// The earliest expiry that any record of a token has.
+    expiring: Sorter<(Token, u64)>,
 }
 
 /// A control record.
@@ -108,15 +130,17 @@ pub(in crate::store) struct Replayed {
 }
 
 impl Replay {
-    /// An empty replay.
-    pub(in crate::store) fn new(config: &WalConfig) -> Self {
+    /// An empty replay of a log with sidecars of this size, which is about that of their drafts.
+    pub(in crate::store) fn new(config: &WalConfig, sidecar_bytes: u64) -> Self {
+        let passes = sidecar_bytes.div_ceil((to_u64(config.memory_bytes) / PASS_SHARE).max(1));
+        let keys = Keys { drafts: Sorter::new(), expiring: Sorter::new() };
         let shards = usize::from(config.shards);
         Self {
-            drafts: vec![Sorter::new(); shards],
+            passes: vec![vec![keys; shards]; to_usize(passes.clamp(1, PASSES_MAX))],
+            built: (0..shards).map(|_| Default::default()).collect(),
             stamps_max: MemoryBudget(config.memory_bytes / shards).requests(shards),
             clocks: vec![Clocks::new(); shards],
             stamps: vec![Vec::new(); shards],
-            expiring: vec![Sorter::new(); shards],
             refused: vec![BTreeMap::new(); shards],
             ..Self::default()
         }
@@ -134,7 +158,7 @@ impl Replay {
             }
         }
         summary.settle();
-        self.absorb(segment, summary);
+        self.absorb(segment, summary, false);
         for region in &contents.regions {
             self.report(segment, region.clone(), "fails verification");
         }
@@ -157,15 +181,18 @@ impl Replay {
         });
     }
 
-    /// Merges a segment's summary.
-    pub(in crate::store) fn absorb(&mut self, segment: &Segment, mut summary: Summary) {
+    /// Merges a segment's summary in the first pass. A sidecar must be given to [`Self::revisit`] in
+    /// each later one.
+    pub(in crate::store) fn absorb(
+        &mut self,
+        segment: &Segment,
+        mut summary: Summary,
+        is_sidecar: bool,
+    ) {
         self.is_pruned |= segment.cold;
         self.first_lsn = self.first_lsn.into_iter().chain(summary.first_lsn).min();
         self.last_lsn = self.last_lsn.max(summary.last_lsn());
         self.take_values(&mut summary.drafts);
-        if planted(Bug::SharedVotesNotRecovered) {
-            summary.drafts.retain(|draft| draft.place.counts_as_live());
-        }
         let mut tokens = Vec::with_capacity(summary.drafts.len());
         let tombstones = self.tombstones.entry(segment.number).or_default();
         for draft in &summary.drafts {
@@ -179,14 +206,7 @@ impl Replay {
         if !segment.cold && !tokens.is_empty() {
             self.newest_tokens = (segment.number, tokens);
         }
-        let with_ttl = summary.expiring.iter().filter(|(.., expiry_ms)| *expiry_ms != 0);
-        let mut with_ttl: Vec<Token> = with_ttl.map(|(_, token, _)| *token).collect();
-        with_ttl.sort_unstable();
-        for draft in summary.drafts {
-            let shard = self.shard_of(draft.partition);
-            let may_expire = with_ttl.binary_search(&draft.token).is_ok();
-            self.drafts[shard].push(Draft { may_expire, ..draft });
-        }
+        self.take_keys(&summary, is_sidecar);
         for (partition, clock) in summary.clocks {
             let shard = self.shard_of(partition);
             self.clocks[shard].entry(partition).or_default().join(&clock);
@@ -203,10 +223,6 @@ impl Replay {
         if summary.overhead > 0 {
             *self.overhead.entry(segment.number).or_default() += summary.overhead;
         }
-        for (partition, token, expiry_ms) in summary.expiring {
-            let shard = self.shard_of(partition);
-            self.expiring[shard].push((token, expiry_ms));
-        }
         for (partition, lsn, token, stamp) in summary.stamps {
             let shard = self.shard_of(partition);
             self.take_stamp(shard, (lsn, token, stamp));
@@ -218,6 +234,39 @@ impl Replay {
         }
         self.hlc = self.hlc.max(summary.hlc);
         self.records += summary.records;
+    }
+
+    /// Takes the keys of the current pass from a sidecar that the first pass has absorbed.
+    pub(in crate::store) fn revisit(&mut self, mut summary: Summary) {
+        summary.drafts.retain(|it| !matches!(it.state, State::Value | State::Reference));
+        self.take_keys(&summary, true);
+    }
+
+    fn take_keys(&mut self, summary: &Summary, is_sidecar: bool) {
+        let (passes, current) = (self.passes.len(), self.pass);
+        let due = |token| Some(pass_of(token, passes)).filter(|&it| it == current || !is_sidecar);
+        let mut with_ttl = Vec::new();
+        for &(partition, token, expiry_ms) in &summary.expiring {
+            let (Some(pass), shard) = (due(token), self.shard_of(partition)) else { continue };
+            self.passes[pass][shard].expiring.push((token, expiry_ms));
+            with_ttl.extend((expiry_ms != 0).then_some(token));
+        }
+        with_ttl.sort_unstable();
+        for &draft in &summary.drafts {
+            if planted(Bug::SharedVotesNotRecovered) && !draft.place.counts_as_live() {
+                continue;
+            }
+            if due(draft.token).is_some() {
+                let may_expire = with_ttl.binary_search(&draft.token).is_ok();
+                self.add_draft(Draft { may_expire, ..draft });
+            }
+        }
+    }
+
+    fn add_draft(&mut self, draft: Draft) {
+        let (pass, shard) =
+            (pass_of(draft.token, self.passes.len()), self.shard_of(draft.partition));
+        self.passes[pass][shard].drafts.push(draft);
     }
 
     /// Takes out the drafts that describe no key.
@@ -251,7 +300,7 @@ impl Replay {
             Kind::Write | Kind::Forget => {
                 let shard = self.shard_of(name.partition);
                 fold(&mut self.clocks[shard], name.partition, &name.dots);
-                self.drafts[shard].push(Draft {
+                self.add_draft(Draft {
                     token: name.token,
                     lsn: name.lsn,
                     mark: 0,
@@ -283,45 +332,59 @@ impl Replay {
         }
     }
 
-    /// Builds each shard's table from the replayed records.
-    pub(in crate::store) fn finish(
-        mut self,
-        seeds: &BTreeMap<u32, Seed>,
-        config: &WalConfig,
-    ) -> Replayed {
-        let mut live = self.overhead.clone();
-        let mut shards = Vec::new();
-        let drafts = std::mem::take(&mut self.drafts);
-        let clocks = std::mem::take(&mut self.clocks);
-        let is_complete = !self.is_pruned && self.damage.is_none() && self.first_lsn <= Some(1);
-        self.report_lost_metadata();
-        let refused = std::mem::take(&mut self.refused);
-        let stamps = std::mem::take(&mut self.stamps).into_iter().zip(refused);
-        let expiring = std::mem::take(&mut self.expiring);
-        let cache_bytes = config.cache_bytes / drafts.len().max(1);
-        let memory_bytes = config.memory_bytes / drafts.len().max(1);
-        let kept = clocks.into_iter().zip(stamps).zip(expiring);
-        for (drafts, ((clocks, (mut stamps, refused)), mut expiring)) in
-            drafts.into_iter().zip(kept)
-        {
-            let mut parts = TableParts {
-                clocks: clocks.clone(),
-                lost_clocks: self.damage.partitions.iter().copied().collect(),
-                cache_bytes,
-                memory_bytes,
-                ..TableParts::default()
-            };
+    /// Adds the keys of the current pass to the tables. Returns whether another pass follows.
+    pub(in crate::store) fn end_pass(&mut self) -> bool {
+        if self.pass == 0 {
+            self.is_pruned |= !self.damage.is_none() || self.first_lsn > Some(1);
+            self.report_lost_metadata();
+        }
+        let (found, mut built) = (take(&mut self.passes[self.pass]), take(&mut self.built));
+        for (Keys { drafts, mut expiring }, (parts, times)) in found.into_iter().zip(&mut built) {
+            let before = parts.index.len();
             for drafts in drafts.into_chunks() {
                 // The leftover contexts of deleted keys may be collectable by now.
                 let is_left =
                     |it: &&Draft| it.state == State::ContextOnly && it.bucket != REFUSED_BUCKET;
                 drafts.iter().filter(is_left).for_each(|draft| expiring.push((draft.token, 0)));
-                self.add_up(&drafts, &mut parts, &mut live);
+                self.add_up(&drafts, parts);
             }
+            // Deleted keys need no purge.
+            times.reserve_exact(expiring.len().min(parts.index.len() - before));
+            let all = expiring.into_chunks().flatten();
+            times.extend(all.filter(|(token, _)| !parts.index.find(*token).is_empty()));
+        }
+        self.built = built;
+        self.pass += 1;
+        self.pass < self.passes.len()
+    }
+
+    /// Completes each shard's table, after the last pass.
+    pub(in crate::store) fn finish(
+        mut self,
+        seeds: &BTreeMap<u32, Seed>,
+        config: &WalConfig,
+    ) -> Replayed {
+        let mut live = take(&mut self.live);
+        for (&segment, bytes) in &self.overhead {
+            *live.entry(segment).or_default() += bytes;
+        }
+        let mut shards = Vec::new();
+        let is_complete = !self.is_pruned;
+        let requests = take(&mut self.stamps).into_iter().zip(take(&mut self.refused));
+        let kept = take(&mut self.clocks).into_iter().zip(requests);
+        for ((mut parts, expiring), (clocks, (mut stamps, refused))) in
+            take(&mut self.built).into_iter().zip(kept)
+        {
             parts.values.last_serial = self.last_serial;
             parts.values.places().for_each(|place| count_live(&mut live, place));
-            let expiring = of_stored_keys(expiring, &parts.index);
-            let store = Store::new(TableParts { seeds: seeds.clone(), ..parts });
+            let store = Store::new(TableParts {
+                clocks: clocks.clone(),
+                lost_clocks: self.damage.partitions.iter().copied().collect(),
+                seeds: seeds.clone(),
+                cache_bytes: config.cache_bytes / usize::from(config.shards),
+                memory_bytes: config.memory_bytes / usize::from(config.shards),
+                ..parts
+            });
             stamps.sort_unstable_by_key(|(lsn, token, _)| (*lsn, *token));
             let stamps = stamps.into_iter().map(|(_, token, stamp)| (token, stamp)).collect();
             let refused = refused.into_iter().filter(|(_, (_, holds))| *holds);
@@ -372,7 +435,7 @@ impl Replay {
     }
 
     /// Adds the newest records of the next tokens to a shard's index and live key counts.
-    fn add_up(&mut self, drafts: &[Draft], parts: &mut TableParts, live: &mut BTreeMap<u32, u64>) {
+    fn add_up(&mut self, drafts: &[Draft], parts: &mut TableParts) {
         let mut entries = Vec::new();
         for run in drafts.chunk_by(|one, other| one.token == other.token) {
             let tombstone = run.iter().rposition(|it| it.bucket == TOKEN_TOMBSTONE_BUCKET);
@@ -387,7 +450,7 @@ impl Replay {
             for draft in
                 hints.chain(run).filter(|it| matches!(it.state, State::Live | State::ContextOnly))
             {
-                count_live(live, draft.place);
+                count_live(&mut self.live, draft.place);
                 let has_siblings = draft.state == State::Live;
                 if has_siblings {
                     *parts.counts.get_mut(draft.partition, draft.bucket) += 1;
@@ -407,7 +470,12 @@ impl Replay {
                 entries.push(parts.index.with_bucket(entry, draft.bucket));
             }
         }
-        parts.index.extend_sorted(&entries);
+        if self.pass == 0 {
+            return parts.index.extend_sorted(&entries);
+        }
+        for entry in entries {
+            parts.index.put(entry, PositionHint::default(), false);
+        }
     }
 
     fn report_missing_value(&mut self, holder: &Draft) {
@@ -424,7 +492,7 @@ impl Replay {
     }
 
     fn shard_of(&self, partition: PartitionId) -> usize {
-        usize::from(partition.0) % self.drafts.len()
+        usize::from(partition.0) % self.clocks.len()
     }
 }
 
@@ -441,11 +509,10 @@ fn lost_of(run: &[Draft]) -> Option<&Draft> {
     (!is_put_again).then_some(&run[at])
 }
 
-/// The expiry times of the tokens that are in the index. Deleted keys need no purge.
-fn of_stored_keys(expiring: Sorter<(Token, u64)>, index: &Index) -> Vec<(Token, u64)> {
-    let mut stored = Vec::with_capacity(expiring.len().min(index.len()));
-    stored.extend(expiring.into_chunks().flatten().filter(|it| !index.find(it.0).is_empty()));
-    stored
+/// Tokens are hashed again, because those of a single-partition bucket share their high bits.
+fn pass_of(token: Token, passes: usize) -> usize {
+    let mixed = token.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+    to_usize((mixed * to_u64(passes)) >> 32)
 }
 
 fn count_live(live: &mut BTreeMap<u32, u64>, place: Location) {

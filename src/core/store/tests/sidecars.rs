@@ -6,7 +6,7 @@ use super::node::{Node, config};
 use crate::hash::Key;
 use crate::marks;
 use crate::shard::Lookup;
-use crate::store::FileName;
+use crate::store::{FileName, WalConfig};
 use crate::time::Now;
 
 const SEGMENT_BYTES: u64 = 4096;
@@ -70,6 +70,25 @@ fn recovery_from_sidecars_equals_recovery_from_segments() {
     assert!(marks::take().hit().any(|mark| mark == BY_SIDECAR));
     check_equal(&mut scanned, &mut recalled);
     assert_eq!(sidecars(&scanned), sidecars(&recalled), "missing ones are made again");
+}
+
+#[test]
+fn recovery_in_several_passes_equals_recovery_in_one() {
+    let mut node = filled();
+    // These deletes have no sidecar yet, unlike the values that they remove.
+    for number in [0, 4, 8] {
+        node.put(&key(number), None);
+    }
+    node.settle();
+    let mut whole = Node::start(node.config.clone(), node.disk.clone(), 1);
+    whole.expiring.sort_unstable();
+    for memory_bytes in [1, 4_000, 12_000] {
+        let settings = WalConfig { memory_bytes, ..node.config.clone() };
+        let mut divided = Node::start(settings, node.disk.clone(), 1);
+        check_equal(&mut whole, &mut divided);
+        divided.expiring.sort_unstable();
+        assert_eq!(whole.expiring, divided.expiring);
+    }
 }
 
 #[test]
