@@ -400,6 +400,12 @@ pub const MEMORY_BYTES_MIN: u64 = 64 * 1024 * 1024;
 pub const SHARD_MEMORY_BYTES: usize = 128 * 1024 * 1024;
 /// How full the memory for keys is, in percent, when a node starts to warn.
 pub const MEMORY_WARNING_PERCENT: u64 = 85;
+/// How full a node's memory for keys is, in percent, when it starts to delete expired keys instead
+/// of waiting for their purge.
+pub(crate) const EXPIRED_MEMORY_PERCENT: usize = 75;
+/// The same for the live data, in percent of the disk space that the log can use. With a cache it
+/// starts shortly before eviction.
+pub(crate) const EXPIRED_DISK_PERCENT: u64 = 60;
 /// How full a node's memory for keys is, in percent, when it starts to evict.
 pub(crate) const EVICTION_MEMORY_PERCENT: usize = 80;
 /// The same when writes start to wait for evictions.

@@ -110,6 +110,7 @@ pub const NAMES: &[&str] = &[
     "a flush met a key that was written after it began",
     "a read met a flush, and was passed to the log",
     "a key was evicted",
+    "an expired key was deleted to make room",
     "an eviction failed",
     "a write waited for evictions",
     "a write was unknown at its deadline",

@@ -464,6 +464,7 @@ impl Worker {
             self.shard.run_tracking(now, &mut self.store, &mut self.output);
         }
         self.store.budget.shard = self.shard.memory_use();
+        self.store.set_expired_keys(self.shard.expired_keys());
         self.store.evicts = self.shard.has_evicting_buckets();
         self.store.share_values_from(self.shard.value_bytes_min());
         turn.reads.append(&mut self.store.take_reads());

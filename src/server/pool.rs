@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use peerage_core::store::Holdings;
 
-const FIGURES: usize = 4;
+const FIGURES: usize = 5;
 
 #[derive(Debug, Default)]
 #[repr(align(64))]
@@ -22,16 +22,16 @@ impl Pool {
     /// Publishes the figures of a shard that are off by more than `grain` bytes, and returns the
     /// sum over the other shards.
     pub(crate) fn exchange(&self, published: &Published, own: Holdings, grain: usize) -> Holdings {
-        let Holdings { needed, pending, cached, evictable } = own;
-        let own = [needed, pending, cached, evictable];
-        let [needed, pending, cached, evictable] = std::array::from_fn(|index| {
+        let Holdings { needed, pending, cached, evictable, expired } = own;
+        let own = [needed, pending, cached, evictable, expired];
+        let [needed, pending, cached, evictable, expired] = std::array::from_fn(|index| {
             let (sum, published, own) = (&self.0[index], &published.0[index], own[index]);
             if own.abs_diff(published.get()) > grain {
                 sum.fetch_add(own.wrapping_sub(published.replace(own)), Relaxed);
             }
             sum.load(Relaxed) - published.get()
         });
-        Holdings { needed, pending, cached, evictable }
+        Holdings { needed, pending, cached, evictable, expired }
     }
 }
 

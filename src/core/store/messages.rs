@@ -162,6 +162,8 @@ pub(super) struct DiskExcess {
     pub(super) bytes: u64,
     /// Whether writes should wait for that.
     pub(super) is_urgent: bool,
+    /// Whether expired values should go. Unlike the rest, this is reported without a cache too.
+    pub(super) is_short: bool,
 }
 
 /// A compaction's liveness query about records of an old segment.

@@ -238,6 +238,7 @@ impl Features {
         cut::replica::on_timer(cx);
         self.bootstrap.on_timer(cx);
         expiry::on_timer(cx);
+        self.evictor.wake_if_short(cx);
         self.sweeper.on_timer(cx);
         self.observers.with(cx, |cx, observers| {
             notifications::run(cx, &mut observers.notifier, &mut self.redis);

@@ -351,7 +351,9 @@ impl Shard {
             + self.features.observers.notifier.memory_bytes()
             + self.features.observers.journal.memory_bytes()
             + self.features.hints.memory_bytes();
-        let queued = self.features.disk_queue.memory_bytes() + bytes(Category::DotLogs);
+        let queued = self.features.disk_queue.memory_bytes()
+            + bytes(Category::DotLogs)
+            + self.shared.partitions.expiring.expired.waiting_bytes();
         MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered, queued }
     }
 
@@ -455,6 +457,11 @@ impl Shard {
     /// The length from which the store may share payloads.
     pub(crate) fn value_bytes_min(&self) -> usize {
         value_bytes_min(self.features.consensus.page_bytes)
+    }
+
+    /// The expired keys that would be deleted if room were short.
+    pub(crate) fn expired_keys(&self) -> usize {
+        self.shared.partitions.expiring.expired.waiting()
     }
 
     pub(crate) fn has_evicting_buckets(&self) -> bool {

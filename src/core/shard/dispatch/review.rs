@@ -40,6 +40,7 @@ impl Shard {
     pub(crate) fn review(&mut self, now: Now, table: &mut dyn Table) -> ShardStatus {
         let mut unused = Output::default();
         let cx = self.shared.context(now, table, &mut unused);
+        self.features.evictor.wake_if_short(&cx);
         let of_node = [Condition::DiskFull, Condition::MemoryFull, Condition::SuspectClock];
         let mut of_data = cx.partitions.iter().filter_map(|owned| owned.obstacle(Duty::LeadWrite));
         let outdated = of_data.find(|&condition| condition == Condition::Outdated);

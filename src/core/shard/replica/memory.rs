@@ -39,7 +39,7 @@ pub(crate) struct MemoryUse {
     pub(crate) schedule: usize,
     /// Request ids, results for retries, caches, the journal and the list of hints.
     pub(crate) remembered: usize,
-    /// The writes that wait for the disk, and the dot logs.
+    /// The writes that wait for the disk, the dot logs, and the list of expired keys.
     pub(crate) queued: usize,
 }
 

@@ -146,6 +146,11 @@ pub trait Table {
         Pressure::default()
     }
 
+    /// The bytes that the record of an entry from `page` and its values take on the disk.
+    fn stored_bytes(&self, _entry: &IndexEntry) -> u64 {
+        0
+    }
+
     /// Counts a use of the keys with this token, which delays their eviction.
     fn touch(&mut self, _token: Token) {}
 
@@ -166,6 +171,10 @@ pub struct Pressure {
     pub(crate) bytes: u64,
     /// Whether writes will soon be refused.
     pub(crate) is_urgent: bool,
+    /// Whether room is too short to keep expired keys until their purge.
+    pub(crate) is_short: bool,
+    /// Whether other shards of the node have such keys.
+    pub(crate) has_expired_elsewhere: bool,
 }
 
 /// The result of [`Table::move_hand`].

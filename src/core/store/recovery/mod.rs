@@ -245,7 +245,7 @@ impl Recovery {
             (Step::Segment(reading), result) => self.on_segment(reading, result)?,
             (Step::Sidecar(segment), result) => self.on_sidecar(segment, result),
             (Step::Revisit(segments, failed), result) => {
-                self.on_revisited(segments, failed, result)?
+                self.on_revisited(segments, failed, result)?;
             }
             (Step::List, Ok(DiskDone::Files(files))) => {
                 let sidecars =

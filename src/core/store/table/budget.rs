@@ -24,6 +24,8 @@ pub(crate) struct Budget {
     pub(crate) shard: MemoryUse,
     /// The index entries of this shard's keys that can be evicted now.
     pub(crate) evictable: usize,
+    /// Those of its expired keys, which go first.
+    pub(crate) expired: usize,
     pub(crate) others: OtherShards,
 }
 
@@ -38,6 +40,8 @@ pub struct Holdings {
     pub cached: usize,
     /// The part of `needed` that is the index entries of evictable keys.
     pub evictable: usize,
+    /// The same for expired keys.
+    pub expired: usize,
 }
 
 /// The other shards of the node.
@@ -85,11 +89,16 @@ impl Store {
             pending: self.pending_bytes,
             cached: self.tail.bytes() + self.cache.bytes() + self.budget.queued(),
             evictable: self.budget.evictable,
+            expired: self.budget.expired,
         }
     }
 
     pub(crate) fn set_evictable_keys(&mut self, keys: u64) {
         self.budget.evictable = to_usize(keys) * ENTRY_BYTES;
+    }
+
+    pub(crate) fn set_expired_keys(&mut self, keys: usize) {
+        self.budget.expired = keys * ENTRY_BYTES;
     }
 
     /// The memory that the node's shards cannot give up, and their budget.

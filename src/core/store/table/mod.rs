@@ -983,6 +983,11 @@ impl Table for Store {
         self.eviction_pressure()
     }
 
+    fn stored_bytes(&self, entry: &IndexEntry) -> u64 {
+        let place = Location(entry.place);
+        place.segment().map_or(0, |_| place.read_bytes()) + self.value_bytes(entry)
+    }
+
     fn touch(&mut self, token: Token) {
         self.index.touch(token);
     }

@@ -22,10 +22,7 @@ pub(crate) fn raise_write(view: &ShardView, request: &mut Request) {
     {
         return;
     }
-    if matches!(
-        request.consistency(),
-        Consistency::One | Consistency::Sloppy | Consistency::Local | Consistency::Available
-    ) {
+    if needs_no_majority(request.consistency()) {
         request.set_consistency(Consistency::Quorum);
     }
     let minority = 1..=view.replicas(PartitionId(0)).len() / 2;
@@ -45,14 +42,37 @@ pub(super) fn in_partition(
     bucket: BucketId,
     is_degraded: bool,
 ) -> Option<Consistency> {
-    let layout = view.layout()?;
-    let is_closed = layout.extension.partitioning.closed.contains(&bucket)
-        || layout.conversion(bucket).is_some();
-    if !view.evicts(bucket) || is_closed || !view.serves(id) {
+    if !view.evicts(bucket) || !is_open(view, id, bucket) {
         return None;
     }
     if !is_degraded && view.holders(id).into_iter().all(|node| view.reaches(node)) {
         return Some(Consistency::All);
     }
     Quorum::majority(view.replicas(id)).is_reachable(view).then_some(Consistency::Quorum)
+}
+
+/// Whether the log may delete the expired keys that a bucket has in a partition. It reads a majority,
+/// so it could miss an extension of a TTL that fewer replicas have acknowledged.
+pub(super) fn deletes_expired(view: &ShardView, id: PartitionId, bucket: BucketId) -> bool {
+    let Some(layout) = view.layout() else { return false };
+    let level = layout.buckets.policy(bucket).map(|policy| policy.level).unwrap_or_default();
+    (!needs_no_majority(level) || view.evicts(bucket) || !layout.has_peers())
+        && !layout.is_convergent(bucket)
+        && is_open(view, id, bucket)
+        && Quorum::majority(view.replicas(id)).is_reachable(view)
+}
+
+fn is_open(view: &ShardView, id: PartitionId, bucket: BucketId) -> bool {
+    view.serves(id)
+        && view.layout().is_some_and(|layout| {
+            !layout.extension.partitioning.closed.contains(&bucket)
+                && layout.conversion(bucket).is_none()
+        })
+}
+
+fn needs_no_majority(level: Consistency) -> bool {
+    matches!(
+        level,
+        Consistency::One | Consistency::Sloppy | Consistency::Local | Consistency::Available
+    )
 }

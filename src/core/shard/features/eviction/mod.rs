@@ -4,6 +4,10 @@
 //! replica and survives restarts as any delete does. Invariants: a key is deleted only if its
 //! record names an evicting bucket, and only at a level that meets every acknowledged write.
 //!
+//! Expired keys of any bucket go first, and somewhat earlier. Their purge cannot be hastened, because
+//! it waits out the skew of the clocks. So the log reads them, as for a strict read, and its leader
+//! deletes those that have expired by its own clock.
+//!
 //! A replica cannot simply drop a key. Its clock would then imply a delete of only the versions
 //! that it had, and an older version on another replica would win.
 //!
@@ -26,6 +30,8 @@ pub(crate) mod uses;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use rand::RngExt as _;
 
 use crate::api::{Consistency, Op, Reply, Request, WriteContext};
 use crate::hash::{BucketId, Key, Token};
@@ -61,11 +67,13 @@ const MOVES_MAX: usize = 512;
 #[derive(Debug, Default)]
 pub(crate) struct Evictor {
     hand: Hand,
+    /// The last expired key that was taken. Replicas begin at random, and so rarely take the same.
+    last_expired: Option<Token>,
     uses: Uses,
     held: HeldWrites,
     window: Window,
     /// The chosen keys whose records are being read, for their names.
-    reading: BTreeMap<Token, (IndexEntry, Weight)>,
+    reading: BTreeMap<Token, Victim>,
     deleting: BTreeMap<CallId, Deletion>,
     /// The tokens in `reading` and `deleting`.
     chosen: BTreeSet<Token>,
@@ -80,6 +88,8 @@ pub(crate) struct Evictor {
     /// Whether a write has waited in vain while the disk was full. No further write waits until the
     /// disk has room or an eviction begins.
     is_futile: bool,
+    /// Until when a compaction is expected to free the space of expired values.
+    compacting_until: Mono,
     /// Until when evictions count as making progress.
     working_until: Mono,
     /// Whether memory is nearly full although evictions make progress. Any shard may coordinate a
@@ -99,8 +109,16 @@ struct Weight {
     bytes: u64,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Victim {
+    entry: IndexEntry,
+    record: Weight,
+    is_expired: bool,
+}
+
 #[derive(Debug)]
 struct Deletion {
+    is_expired: bool,
     token: Token,
     bucket: BucketId,
     record: Weight,
@@ -115,10 +133,17 @@ impl Evictor {
         self.timer
     }
 
-    /// Whether the evictor has nothing to do, as in a cluster without evicting buckets.
+    /// Whether the evictor has nothing to do, as with enough room and no evicting buckets.
     #[inline]
     pub(crate) fn is_off(&self, view: &ShardView) -> bool {
         self.timer.is_none() && !view.has_evicting_buckets()
+    }
+
+    /// Turns the evictor on if expired keys must make room.
+    pub(crate) fn wake_if_short(&mut self, cx: &Context<'_>) {
+        if self.is_off(cx.view) && must_delete_expired(cx, cx.table.pressure()) {
+            self.timer = Some(cx.now.mono);
+        }
     }
 
     /// Notes the keys that a request uses. Returns the request unless it must wait for evictions.
@@ -164,7 +189,8 @@ impl Evictor {
         self.is_futile = self.is_futile && cx.is(Condition::DiskFull) && now >= self.working_until;
         self.is_outpaced =
             now < self.working_until && self.is_behind(cx) && self.pressure(cx).keys > 0;
-        let is_needed = cx.view.has_evicting_buckets() || !self.deleting.is_empty();
+        let is_needed =
+            cx.view.has_evicting_buckets() || self.expects_room(cx, cx.table.pressure());
         let timers = [
             is_needed.then(|| now.plus_ms(CHECK_MS)),
             Some(self.resume).filter(|&resume| resume > now),
@@ -177,10 +203,10 @@ impl Evictor {
 
     /// Goes on with a key whose record was just read from disk.
     pub(crate) fn on_fetched(&mut self, cx: &mut Context<'_>, consensus: &Consensus, token: Token) {
-        if let Some((entry, record)) = self.reading.remove(&token) {
+        if let Some(victim) = self.reading.remove(&token) {
             self.chosen.remove(&token);
-            self.expected.subtract(record);
-            self.evict(cx, consensus, entry, record);
+            self.expected.subtract(victim.record);
+            self.evict(cx, consensus, victim);
         }
     }
 
@@ -200,10 +226,17 @@ impl Evictor {
     }
 
     fn is_behind(&self, cx: &Context<'_>) -> bool {
-        !self.is_stuck
+        let pressure = self.pressure(cx);
+        pressure.is_urgent
             && !self.is_futile
-            && cx.view.has_evicting_buckets()
-            && self.pressure(cx).is_urgent
+            && (cx.view.has_evicting_buckets() && !self.is_stuck || self.expects_room(cx, pressure))
+    }
+
+    /// Whether deletes are due or under way, or a compaction is about to free their space.
+    fn expects_room(&self, cx: &Context<'_>, pressure: Pressure) -> bool {
+        !self.chosen.is_empty()
+            || must_delete_expired(cx, pressure)
+            || cx.now.mono < self.compacting_until && cx.is(Condition::DiskFull)
     }
 
     fn pressure(&self, cx: &Context<'_>) -> Pressure {
@@ -223,17 +256,22 @@ impl Evictor {
         let (now, pressure) = (cx.now.mono, self.pressure(cx));
         self.is_stuck &= pressure.keys > 0 || pressure.bytes > 0;
         for _ in 0..MOVES_MAX {
+            if self.window.is_full(self.chosen.len()) {
+                return;
+            }
+            if pressure.is_short && self.take_expired(cx, consensus) {
+                continue;
+            }
             let Weight { keys, bytes } = self.expected;
-            if keys >= pressure.keys && bytes >= pressure.bytes
-                || self.window.is_full(self.chosen.len())
-            {
+            if keys >= pressure.keys && bytes >= pressure.bytes || !cx.view.has_evicting_buckets() {
                 return;
             }
             let found = self.hand.advance(cx);
             self.is_stuck = matches!(found, Found::NoKeys);
             match found {
                 Found::Cold(entry, bytes) => {
-                    self.evict(cx, consensus, entry, Weight { keys: 1, bytes });
+                    let record = Weight { keys: 1, bytes };
+                    self.evict(cx, consensus, Victim { entry, record, is_expired: false });
                 }
                 Found::Nothing => {}
                 Found::End => break,
@@ -243,14 +281,31 @@ impl Evictor {
         self.resume = now.plus_ms(1);
     }
 
-    /// Reads the name of a cold key, and sends its delete. A key that is in use is left alone.
-    fn evict(
-        &mut self,
-        cx: &mut Context<'_>,
-        consensus: &Consensus,
-        entry: IndexEntry,
-        record: Weight,
-    ) {
+    /// Deals with the next expired key, and returns whether there was one. A key that cannot be
+    /// deleted now is left to its purge.
+    fn take_expired(&mut self, cx: &mut Context<'_>, consensus: &Consensus) -> bool {
+        if cx.partitions.expiring.expired.waiting() == 0 {
+            return false;
+        }
+        let from = self.last_expired.unwrap_or_else(|| Token(cx.random.random()));
+        let Some((token, (partition, bucket))) = cx.partitions.expiring.expired.offer(from) else {
+            return false;
+        };
+        self.last_expired = Some(token);
+        let mut entries = Vec::new();
+        if levels::deletes_expired(cx.view, partition, bucket) {
+            cx.table.page(token, token, 1, &mut entries);
+        }
+        if let Some(&entry) = entries.iter().find(|entry| !cx.table.is_outside(entry, bucket)) {
+            let record = Weight { keys: 1, bytes: cx.table.stored_bytes(&entry) };
+            self.evict(cx, consensus, Victim { entry, record, is_expired: true });
+        }
+        true
+    }
+
+    /// Reads the name of a key, and sends its delete. A key that is in use is left alone.
+    fn evict(&mut self, cx: &mut Context<'_>, consensus: &Consensus, victim: Victim) {
+        let Victim { entry, record, is_expired } = victim;
         let (token, now) = (entry.token, cx.now.mono);
         let partition = token.partition(cx.view.layout().map_or(1, |layout| layout.partitions));
         if self.chosen.contains(&token)
@@ -261,13 +316,22 @@ impl Evictor {
         }
         match cx.loader.read(cx.table, &entry, Reader::Eviction).0 {
             Some((_, Lookup::Cold)) => {
-                self.reading.insert(token, (entry, record));
+                self.reading.insert(token, victim);
             }
             Some((key, Lookup::Found(object))) => {
                 let (bucket, pages) = (key.bucket, Pages::of(cx.view, &key, &object));
-                let level = levels::of_eviction(cx.view, &key, now < self.degraded_until);
-                let Some(level) = level else { return cx.table.touch(token) };
-                let (call, left_ms) = delete(cx, consensus, key, level);
+                let (call, left_ms) = if is_expired {
+                    if object.absent_at_ms().is_none_or(|at_ms| at_ms > cx.now.unix_ms)
+                        || !levels::deletes_expired(cx.view, partition, bucket)
+                    {
+                        return;
+                    }
+                    delete_if_expired(cx, key)
+                } else {
+                    let level = levels::of_eviction(cx.view, &key, now < self.degraded_until);
+                    let Some(level) = level else { return cx.table.touch(token) };
+                    delete(cx, consensus, key, level)
+                };
                 let deadline = now.plus_ms(2 * u64::from(left_ms));
                 self.expected.add(pages.weight);
                 if now >= self.degraded_until {
@@ -275,8 +339,9 @@ impl Evictor {
                 }
                 let round_trip_ms = cx.latency.round_trips.longest_ms();
                 let start = self.window.start(now, self.deleting.len(), round_trip_ms);
-                self.deleting
-                    .insert(call, Deletion { token, bucket, record, pages, start, deadline });
+                let deletion =
+                    Deletion { is_expired, token, bucket, record, pages, start, deadline };
+                self.deleting.insert(call, deletion);
             }
             Some((_, Lookup::Absent | Lookup::Unknown)) | None => return,
         }
@@ -295,11 +360,36 @@ impl Evictor {
             (self.resume, self.degraded_until) = (now.plus_ms(PAUSE_MS), now.plus_ms(DEGRADED_MS));
             return;
         }
-        sometimes!("a key was evicted");
+        sometimes!("a key was evicted", !deletion.is_expired);
         self.working_until = now.plus_ms(WRITE_TIMEOUT_MS.into());
+        if deletion.is_expired {
+            sometimes!("an expired key was deleted to make room");
+            self.compacting_until = self.working_until;
+        }
         self.evicted +=
             u64::from(matches!(reply, Some(Reply::Written(written)) if written.existed));
         self.collecting.push(deletion.pages, now);
+    }
+}
+
+fn must_delete_expired(cx: &Context<'_>, pressure: Pressure) -> bool {
+    pressure.is_short
+        && (pressure.has_expired_elsewhere || cx.partitions.expiring.expired.waiting() > 0)
+}
+
+/// Like [`delete`], for a key that may have been renewed on other replicas.
+fn delete_if_expired(cx: &mut Context<'_>, key: Key) -> (CallId, u32) {
+    let (id, left_ms) = (cx.operations.open(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
+    let call = cx.operations.call(id, 0);
+    submit(cx, call, Request { left_ms, ..Request::new(Op::Get { key }) });
+    (call, left_ms)
+}
+
+fn submit(cx: &mut Context<'_>, call: CallId, request: Request) {
+    let node = cx.view.me().expect("a shard with a layout knows its node");
+    let origin = Origin::Peer { node, call };
+    if let Err(fault) = log_requests::submit_keyed(cx, origin, request) {
+        cx.fail(origin, fault);
     }
 }
 
@@ -320,11 +410,7 @@ fn delete(
         (request.level, path) = (Consistency::One, Path::Plain);
     }
     if path == Path::Log {
-        let node = cx.view.me().expect("a shard with a layout knows its node");
-        let origin = Origin::Peer { node, call };
-        if let Err(fault) = log_requests::submit_keyed(cx, origin, request) {
-            cx.fail(origin, fault);
-        }
+        submit(cx, call, request);
     } else {
         cx.send_local(Seq(0), Message::Forward { call, partition, request: Box::new(request) });
     }

@@ -1,4 +1,6 @@
 //! The keys that have expired and are not purged yet. The table counts them, and COUNT must not.
+//!
+//! When room is short, each is offered once to be deleted before its purge (`features/eviction/`).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +15,9 @@ const RECENT_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct ExpiredKeys {
-    keys: BTreeMap<Token, (PartitionId, BucketId)>,
+    /// The keys that have not been offered.
+    waiting: BTreeMap<Token, (PartitionId, BucketId)>,
+    offered: BTreeMap<Token, (PartitionId, BucketId)>,
     counts: BTreeMap<(PartitionId, BucketId), u64>,
     /// When the last key was added, in milliseconds since the Unix epoch.
     latest_ms: u64,
@@ -29,7 +33,7 @@ impl ExpiredKeys {
             return;
         }
         self.remove(token);
-        self.keys.insert(token, place);
+        self.waiting.insert(token, place);
         *self.counts.entry(place).or_default() += 1;
         self.latest_ms = self.latest_ms.max(unix_ms);
         self.recent.push_back((unix_ms, token));
@@ -49,8 +53,8 @@ impl ExpiredKeys {
 
     #[inline]
     pub(crate) fn remove(&mut self, token: Token) {
-        if !self.keys.is_empty()
-            && let Some(place) = self.keys.remove(&token)
+        if !self.is_empty()
+            && let Some(place) = self.waiting.remove(&token).or_else(|| self.offered.remove(&token))
         {
             self.counts.entry(place).and_modify(|count| *count -= 1);
         }
@@ -67,13 +71,32 @@ impl ExpiredKeys {
     /// Removes a key that was stored again, unless it still has only expired values.
     #[inline]
     pub(super) fn on_put(&mut self, key: &Key, object: &Object) {
-        if !self.keys.is_empty() && !object.has_only_expired(self.latest_ms) {
+        if !self.is_empty() && !object.has_only_expired(self.latest_ms) {
             self.remove_key(key);
         }
     }
 
     pub(crate) fn contains(&self, token: Token) -> bool {
-        self.keys.contains_key(&token)
+        self.waiting.contains_key(&token) || self.offered.contains_key(&token)
+    }
+
+    #[inline]
+    fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.offered.is_empty()
+    }
+
+    /// The number of keys that have not been offered.
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Offers the next waiting key around the ring. It stays listed.
+    pub(crate) fn offer(&mut self, from: Token) -> Option<(Token, (PartitionId, BucketId))> {
+        let next = self.waiting.range(from..).next().or_else(|| self.waiting.first_key_value());
+        let (&token, &place) = next?;
+        self.waiting.remove(&token);
+        self.offered.insert(token, place);
+        Some((token, place))
     }
 
     pub(crate) fn count(&self, partition: PartitionId, bucket: BucketId) -> u64 {
@@ -85,7 +108,7 @@ impl ExpiredKeys {
         let places = self.counts.iter().filter(move |&(place, &n)| place.1 == bucket && n > 0);
         let keys = places.flat_map(move |(place, _)| {
             let (first, last) = place.0.tokens(ring_size);
-            self.keys.range(first..=last)
+            self.waiting.range(first..=last).chain(self.offered.range(first..=last))
         });
         keys.filter(move |(_, place)| place.1 == bucket).map(|(&token, _)| token)
     }
@@ -93,14 +116,21 @@ impl ExpiredKeys {
     /// Takes all keys if the clock has gone back, because they may be live again.
     pub(super) fn take_doubtful(&mut self, unix_ms: u64) -> Vec<Token> {
         if unix_ms < self.latest_ms {
-            std::mem::take(self).keys.into_keys().collect()
+            let Self { waiting, offered, .. } = std::mem::take(self);
+            waiting.into_keys().chain(offered.into_keys()).collect()
         } else {
             Vec::new()
         }
     }
 
+    /// The memory of the keys that stay until their purge.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.keys.len() * KEY_BYTES
+        self.offered.len() * KEY_BYTES
+    }
+
+    /// The memory of the others. It is not charged, or an expiry could make a node refuse writes.
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.waiting.len() * KEY_BYTES
     }
 }
 
@@ -121,6 +151,17 @@ mod tests {
             expired.on_put(&key, &Object { entries, ..Object::default() });
             assert_eq!(expired.contains(key.token), is_expired, "{expiry_ms}");
         }
+    }
+
+    #[test]
+    fn each_key_is_offered_once_and_stays_listed() {
+        let (mut expired, place) = (ExpiredKeys::default(), (PartitionId(0), BucketId(0)));
+        (1..=3).for_each(|token| expired.insert(Token(token), place, 1));
+        let offers = [(); 4].map(|()| expired.offer(Token(2)).map(|(token, _)| token.0));
+        assert_eq!(offers, [Some(2), Some(3), Some(1), None]);
+        expired.remove(Token(2));
+        assert_eq!(expired.tokens(place.1, 1).collect::<Vec<_>>(), [Token(1), Token(3)]);
+        assert_eq!(expired.count(place.0, place.1), 2);
     }
 
     #[test]

@@ -351,7 +351,11 @@ impl Table for MemoryTable {
     }
 
     fn pressure(&self) -> Pressure {
-        Pressure { is_urgent: self.full, ..Pressure::default() }
+        Pressure {
+            is_urgent: self.full,
+            is_short: self.full || self.out_of_memory,
+            ..Pressure::default()
+        }
     }
 
     fn is_full(&self) -> bool {
