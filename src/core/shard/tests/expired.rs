@@ -116,3 +116,18 @@ fn a_scan_lists_the_keys_that_their_leader_finds_alive() {
     keys.sort_unstable();
     assert_eq!(pages.concat(), keys);
 }
+
+#[test]
+fn a_replica_without_room_has_the_log_delete_the_keys_that_its_leader_finds_expired() {
+    for (is_short, ahead, is_deleted) in
+        [(true, 0..3, true), (false, 0..3, false), (true, 2..3, false)]
+    {
+        let (mut world, keys) = world(3, 3, 40);
+        world.table(2, &keys[0]).out_of_memory = is_short;
+        set_ahead(&mut world, ahead, TTL_MS / 2);
+        world.run_until(world.now.mono.plus_ms(TTL_MS / 10 * 9));
+        for (node, key) in (0..3).flat_map(|node| keys.iter().map(move |key| (node, key))) {
+            assert_eq!(world.table(node, key).holds(key).entries.is_empty(), is_deleted);
+        }
+    }
+}
