@@ -258,6 +258,7 @@ impl OpenWal {
                 unreachable!("a recovering WAL waits for its disk");
             };
             wal.on_io(clock.now(), id, result);
+            crate::memory::release_to_os();
             let mut recovered = None;
             for event in wal.take_events() {
                 match event {

@@ -53,6 +53,7 @@ use bytes::{Bytes, BytesMut};
 use super::disk::{DiskDone, DiskError, DiskOp, FileName, may_read_again};
 use super::format::bit_repair;
 use super::format::codec::{to_u64, to_usize};
+use super::format::record::{HEADER_BYTES, verify};
 use super::format::segment::{
     FORMAT, FORMAT_MAX, SEGMENT_HEADER_BYTES, Segment, decode_manifest, has_all_copies,
     manifest_format,
@@ -122,9 +123,9 @@ enum Step {
     SyncNames,
     Remove,
     SyncDir,
-    /// Read the first of these segments' sidecars for a later pass of the replay; holds the number
+    /// Read the first of these segments for a later pass of the replay; holds the number
     /// of failed attempts.
-    Revisit(VecDeque<Segment>, u8),
+    Revisit(VecDeque<RecoveredSegment>, u8),
     Done,
 }
 
@@ -185,6 +186,7 @@ pub(super) struct Outcome {
 
 impl Recovery {
     pub(super) fn new(config: WalConfig) -> Self {
+        let replay = Replay::new(&config);
         Self {
             config,
             step: Step::List,
@@ -195,7 +197,7 @@ impl Recovery {
             held: Vec::new(),
             next_lsn: None,
             segments: Vec::new(),
-            replay: Replay::default(),
+            replay,
             tails: VecDeque::new(),
             torn: VecDeque::new(),
             torn_bytes: 0,
@@ -211,7 +213,7 @@ impl Recovery {
             Step::List => DiskOp::List,
             Step::Manifest(_) => self.read_whole(FileName::Manifest),
             Step::Sidecar(segment) => self.read_whole(FileName::Sidecar(segment.number)),
-            Step::Revisit(segments, _) => self.read_whole(FileName::Sidecar(segments[0].number)),
+            Step::Revisit(segments, _) => self.read_whole(segments[0].summarized_by()),
             Step::Segment(reading) => reading.operation(),
             Step::Rewrite => {
                 let (file, offset, bytes) = self.tails.front().expect("there is a tail");
@@ -248,9 +250,6 @@ impl Recovery {
                 self.on_revisited(segments, failed, result)?;
             }
             (Step::List, Ok(DiskDone::Files(files))) => {
-                let sidecars =
-                    files.iter().filter(|(file, _)| matches!(file, FileName::Sidecar(_)));
-                self.replay = Replay::new(&self.config, sidecars.map(|(_, bytes)| bytes).sum());
                 self.files = files.into_iter().collect();
                 if self.files.contains_key(&FileName::Manifest) {
                     self.step = Step::Manifest(0);
@@ -328,9 +327,7 @@ impl Recovery {
             Step::List => ("listing", "the data directory".to_owned()),
             Step::Manifest(_) => ("reading", FileName::Manifest.to_string()),
             Step::Sidecar(segment) => ("reading", FileName::Sidecar(segment.number).to_string()),
-            Step::Revisit(segments, _) => {
-                ("reading", FileName::Sidecar(segments[0].number).to_string())
-            }
+            Step::Revisit(segments, _) => ("reading", segments[0].summarized_by().to_string()),
             Step::Segment(reading) => ("reading", reading.file().to_string()),
             Step::Rewrite => ("writing", "the last group of the log".to_owned()),
             Step::Zero => ("writing", torn()),
@@ -355,6 +352,11 @@ impl Recovery {
                     "one copy of the segment list is corrupt; the other copy was used",
                 );
             }
+            let records = segments.iter().map(|it| {
+                let first = if it.cold { 0 } else { it.first };
+                it.next.saturating_sub(first).min(it.bytes / to_u64(HEADER_BYTES))
+            });
+            self.replay.expect_records(records.fold(0, u64::saturating_add));
             self.format = manifest_format(bytes);
             (self.manifest, self.waiting) = (true, segments.into());
             self.next_segment();
@@ -456,8 +458,8 @@ impl Recovery {
 
     /// Ends a pass of the replay, and begins the next one if there is one.
     fn end_pass(&mut self) {
-        let with_sidecar = self.segments.iter().filter(|it| it.sidecar.is_some());
-        let segments: VecDeque<Segment> = with_sidecar.map(|it| it.segment).collect();
+        let mut segments: VecDeque<_> = self.segments.iter().copied().collect();
+        segments.retain(|it| self.replay.revisited.contains(&it.segment.number));
         while self.replay.end_pass() {
             if !segments.is_empty() {
                 self.step = Step::Revisit(segments, 0);
@@ -466,14 +468,20 @@ impl Recovery {
         }
     }
 
-    /// A sidecar that has gone bad since the first pass fails this start, and the next rejects it.
+    /// A file that has gone bad since the first pass fails this start, and the next deals with it.
     fn on_revisited(
         &mut self,
-        mut segments: VecDeque<Segment>,
+        mut segments: VecDeque<RecoveredSegment>,
         failed: u8,
         result: Result<DiskDone, DiskError>,
     ) -> Result<(), WalError> {
-        let Some((summary, _)) = self.decode_sidecar(&segments[0], result) else {
+        let summary = match result {
+            Ok(DiskDone::Bytes(bytes)) if segments[0].sidecar.is_none() => {
+                segments[0].summarize(&bytes)
+            }
+            result => self.decode_sidecar(&segments[0].segment, result).map(|(summary, _)| summary),
+        };
+        let Some(summary) = summary else {
             self.step = Step::Revisit(segments, failed + 1);
             if may_read_again(failed + 1) {
                 return Ok(());
@@ -768,6 +776,23 @@ impl Recovery {
 }
 
 impl RecoveredSegment {
+    fn summarized_by(&self) -> FileName {
+        let number = self.segment.number;
+        self.sidecar.map_or(FileName::Segment(number), |_| FileName::Sidecar(number))
+    }
+
+    /// The summary of an intact segment; `None` if it is not intact.
+    fn summarize(&self, bytes: &Bytes) -> Option<Summary> {
+        let (mut summary, mut at) = (Summary::default(), SEGMENT_HEADER_BYTES);
+        while to_u64(at) < self.end {
+            let header = verify(bytes.get(at..)?, self.segment.seed(), to_u64(at))?;
+            let record = bytes.slice(at..at + header.bytes());
+            summary.add(&self.segment, &header, &record, to_u64(at))?;
+            at += header.bytes();
+        }
+        Some(summary)
+    }
+
     /// Seals the segment, because the WAL continues with LSNs above `next`.
     fn seal_before(&mut self, next: u64) {
         let is_used = !self.segment.cold && self.segment.first != 0;

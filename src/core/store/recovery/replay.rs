@@ -6,9 +6,10 @@
 //!
 //! Finding the newest records takes memory for every key in the log, deleted ones included. If that
 //! is too much, the tokens are divided among several *passes*. Each pass adds its keys to the index,
-//! and the next reads the sidecars again. Segments without a sidecar are read only once.
+//! and the next *revisits* the segments. That is cheap with a sidecar. A segment without one leaves
+//! its drafts for all passes at once, unless it is intact and too many drafts are waiting already.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use bytes::Bytes;
@@ -34,7 +35,7 @@ use crate::store::wal::bloom::Filter;
 use crate::time::Hlc;
 
 /// The drafts of one pass take at most about 1/`PASS_SHARE` of the tables' memory.
-const PASS_SHARE: u64 = 3;
+const PASS_SHARE: usize = 3;
 const PASSES_MAX: u64 = 64;
 
 /// The state accumulated during replay.
@@ -42,6 +43,10 @@ const PASSES_MAX: u64 = 64;
 pub(in crate::store) struct Replay {
     /// For each pass, what has been found of each shard's keys.
     passes: Vec<Vec<Keys>>,
+    /// The drafts that a pass should have at most.
+    pass_drafts: usize,
+    /// The segments that each later pass reads again.
+    pub(in crate::store) revisited: BTreeSet<u32>,
     /// The current pass.
     pass: usize,
     /// What the earlier passes have built of each shard's table, and its expiry times.
@@ -130,13 +135,13 @@ pub(in crate::store) struct Replayed {
 }
 
 impl Replay {
-    /// An empty replay of a log with sidecars of this size, which is about that of their drafts.
-    pub(in crate::store) fn new(config: &WalConfig, sidecar_bytes: u64) -> Self {
-        let passes = sidecar_bytes.div_ceil((to_u64(config.memory_bytes) / PASS_SHARE).max(1));
+    /// An empty replay.
+    pub(in crate::store) fn new(config: &WalConfig) -> Self {
         let keys = Keys { drafts: Sorter::new(), expiring: Sorter::new() };
         let shards = usize::from(config.shards);
         Self {
-            passes: vec![vec![keys; shards]; to_usize(passes.clamp(1, PASSES_MAX))],
+            passes: vec![vec![keys; shards]],
+            pass_drafts: (config.memory_bytes / PASS_SHARE / size_of::<Draft>()).max(1),
             built: (0..shards).map(|_| Default::default()).collect(),
             stamps_max: MemoryBudget(config.memory_bytes / shards).requests(shards),
             clocks: vec![Clocks::new(); shards],
@@ -146,8 +151,19 @@ impl Replay {
         }
     }
 
+    /// Chooses the number of passes, before the first segment is replayed.
+    pub(in crate::store) fn expect_records(&mut self, records: u64) {
+        let passes = records.div_ceil(to_u64(self.pass_drafts)).clamp(1, PASSES_MAX);
+        self.passes.resize(to_usize(passes), self.passes[0].clone());
+    }
+
     /// Replays a scanned segment, including its lost records.
     pub(in crate::store) fn take(&mut self, segment: &Segment, bytes: &Bytes, contents: &Contents) {
+        let waiting: usize = self.passes[1..].iter().flatten().map(|it| it.drafts.len()).sum();
+        let mut is_revisited = waiting > self.pass_drafts
+            && segment.next != 0
+            && contents.regions.is_empty()
+            && !contents.appendable;
         let mut summary = Summary::default();
         for record in &contents.records {
             let whole = bytes.slice(to_usize(record.offset)..to_usize(record.end()));
@@ -155,10 +171,11 @@ impl Replay {
                 // A valid checksum with a malformed body counts as corruption.
                 self.report(segment, record.offset..record.end(), "malformed record");
                 self.lose(&Name::of(&record.header));
+                is_revisited = false;
             }
         }
         summary.settle();
-        self.absorb(segment, summary, false);
+        self.absorb(segment, summary, is_revisited);
         for region in &contents.regions {
             self.report(segment, region.clone(), "fails verification");
         }
@@ -181,13 +198,12 @@ impl Replay {
         });
     }
 
-    /// Merges a segment's summary in the first pass. A sidecar must be given to [`Self::revisit`] in
-    /// each later one.
+    /// Merges a segment's summary in the first pass.
     pub(in crate::store) fn absorb(
         &mut self,
         segment: &Segment,
         mut summary: Summary,
-        is_sidecar: bool,
+        is_revisited: bool,
     ) {
         self.is_pruned |= segment.cold;
         self.first_lsn = self.first_lsn.into_iter().chain(summary.first_lsn).min();
@@ -206,7 +222,8 @@ impl Replay {
         if !segment.cold && !tokens.is_empty() {
             self.newest_tokens = (segment.number, tokens);
         }
-        self.take_keys(&summary, is_sidecar);
+        self.take_keys(&summary, is_revisited);
+        self.revisited.extend(is_revisited.then_some(segment.number));
         for (partition, clock) in summary.clocks {
             let shard = self.shard_of(partition);
             self.clocks[shard].entry(partition).or_default().join(&clock);
@@ -236,15 +253,15 @@ impl Replay {
         self.records += summary.records;
     }
 
-    /// Takes the keys of the current pass from a sidecar that the first pass has absorbed.
+    /// Takes the keys of the current pass from a segment that the first pass has absorbed.
     pub(in crate::store) fn revisit(&mut self, mut summary: Summary) {
         summary.drafts.retain(|it| !matches!(it.state, State::Value | State::Reference));
         self.take_keys(&summary, true);
     }
 
-    fn take_keys(&mut self, summary: &Summary, is_sidecar: bool) {
+    fn take_keys(&mut self, summary: &Summary, is_revisited: bool) {
         let (passes, current) = (self.passes.len(), self.pass);
-        let due = |token| Some(pass_of(token, passes)).filter(|&it| it == current || !is_sidecar);
+        let due = |token| Some(pass_of(token, passes)).filter(|&it| it == current || !is_revisited);
         let mut with_ttl = Vec::new();
         for &(partition, token, expiry_ms) in &summary.expiring {
             let (Some(pass), shard) = (due(token), self.shard_of(partition)) else { continue };

@@ -82,9 +82,15 @@ fn recovery_in_several_passes_equals_recovery_in_one() {
     node.settle();
     let mut whole = Node::start(node.config.clone(), node.disk.clone(), 1);
     whole.expiring.sort_unstable();
-    for memory_bytes in [1, 4_000, 12_000] {
+    let mut bare = node.disk.clone();
+    for name in sidecars(&node) {
+        bare.lose_file(name);
+    }
+    for (memory_bytes, disk) in
+        [1, 4_000, 12_000].into_iter().flat_map(|it| [(it, &node.disk), (it, &bare)])
+    {
         let settings = WalConfig { memory_bytes, ..node.config.clone() };
-        let mut divided = Node::start(settings, node.disk.clone(), 1);
+        let mut divided = Node::start(settings, disk.clone(), 1);
         check_equal(&mut whole, &mut divided);
         divided.expiring.sort_unstable();
         assert_eq!(whole.expiring, divided.expiring);
