@@ -316,8 +316,8 @@ impl Worker {
         self.store.budget.others = others;
     }
 
-    /// The memory that the node's stores cannot give up, in thousandths of their budget, and whether
-    /// this one refuses new values for lack of memory.
+    /// The memory that the node's stores cannot give up, in thousandths of their budget, and
+    /// whether this one refuses new values for lack of memory.
     pub fn memory_fill(&self) -> (usize, bool) {
         let (needed, max) = self.store.node_fill();
         (needed.saturating_mul(1_000) / max.max(1), self.store.is_out_of_memory())

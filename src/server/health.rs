@@ -87,8 +87,8 @@ impl Health {
         shard.disk_wait.set(status.disk_wait.map(|(progress, _)| progress));
     }
 
-    /// Publishes how full a shard finds the memory, and whether it refuses values. Returns whether it
-    /// has just run out of memory or got room again.
+    /// Publishes how full a shard finds the memory, and whether it refuses values. Returns whether
+    /// it has just run out of memory or got room again.
     pub(super) fn set_memory(&self, shard: ShardId, (per_mille, refuses): (usize, bool)) -> bool {
         let (shard, per_mille) = (&self.shards[usize::from(shard.0)], per_mille as u64);
         let was_out = shard.is_out_of_memory.load(Relaxed);

@@ -21,7 +21,8 @@
 //! A reload can change the budget. The bounds of segments, bitmaps, dot logs, HTTP buffers and the
 //! queue of the search index, and the tuning of the allocator, follow only at the next start.
 //!
-//! Log replay needs about four segments, and up to two thirds of the stores' part besides the index.
+//! Log replay needs about four segments, and up to two thirds of the stores' part besides the
+//! index.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -151,8 +152,8 @@ impl Budget {
         Self { stores: self.stores.saturating_sub(withheld), ..self }
     }
 
-    /// The default number of shards. One core is left to the log, the control thread and the kernel.
-    /// Each shard has buffers and a heap of its own, so a small budget cannot afford many.
+    /// The default number of shards. One core is left to the log, the control thread and the
+    /// kernel. Each shard has buffers and a heap of its own, so a small budget cannot afford many.
     pub(crate) fn shards(self, cores: usize) -> u16 {
         let shards = cores.saturating_sub(1).min(self.total / SHARD_MEMORY_BYTES);
         u16::try_from(shards).unwrap_or(SHARDS_MAX).clamp(1, SHARDS_MAX)

@@ -1,4 +1,5 @@
-//! The sum of what the shards hold of the memory budget, so that each can use what the others leave.
+//! The sum of what the shards hold of the memory budget, so that each can use what the others
+//! leave.
 //!
 //! Every shard reads the sum in each of its turns. It publishes its own holdings only when they
 //! have changed by more than a grain, so the cache line of the sum rarely moves between cores.

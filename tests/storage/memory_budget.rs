@@ -1,5 +1,5 @@
-//! Nodes at their memory budget. Most of it is withheld, so that it is filled quickly. Keys with one
-//! `{tag}` go to one shard, which has to borrow from the other.
+//! Nodes at their memory budget. Most of it is withheld, so that it is filled quickly. Keys with
+//! one `{tag}` go to one shard, which has to borrow from the other.
 
 use std::ops::Range;
 

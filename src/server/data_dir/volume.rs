@@ -34,7 +34,8 @@ impl Size {
 /// Preallocates an empty file where supported, so that its space is contiguous and guaranteed.
 ///
 /// Btrfs would put every later write elsewhere and keep the preallocated space too, so the file is
-/// marked to be overwritten in place. It then has no checksums of Btrfs, but records have their own.
+/// marked to be overwritten in place. It then has no checksums of Btrfs, but records have their
+/// own.
 #[cfg(target_os = "linux")]
 pub(super) fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};

@@ -5,9 +5,10 @@
 //! wins. A lost record can win too, and its key then returns `Unknown` until it is written again.
 //!
 //! Finding the newest records takes memory for every key in the log, deleted ones included. If that
-//! is too much, the tokens are divided among several *passes*. Each pass adds its keys to the index,
-//! and the next *revisits* the segments. That is cheap with a sidecar. A segment without one leaves
-//! its drafts for all passes at once, unless it is intact and too many drafts are waiting already.
+//! is too much, the tokens are divided among several *passes*. Each pass adds its keys to the
+//! index, and the next *revisits* the segments. That is cheap with a sidecar. A segment without one
+//! leaves its drafts for all passes at once, unless it is intact and too many drafts are waiting
+//! already.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;

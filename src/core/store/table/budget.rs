@@ -106,8 +106,8 @@ impl Store {
         (self.needed_bytes() + self.budget.others.held.needed, self.budget.of_node(self.budget.max))
     }
 
-    /// Sizes the caches. Those of all shards get at most half of the remaining memory, so they never
-    /// cause a write to be refused. A shard can always have an equal part of that.
+    /// Sizes the caches. Those of all shards get at most half of the remaining memory, so they
+    /// never cause a write to be refused. A shard can always have an equal part of that.
     pub(crate) fn fit_caches(&mut self) {
         let Budget { others, .. } = self.budget;
         let left = self.budget.available().saturating_sub(self.needed_bytes() + self.pending_bytes);

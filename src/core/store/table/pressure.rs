@@ -37,8 +37,9 @@ impl Store {
         }
     }
 
-    /// This shard's part of the node's excess follows its part of the evictable keys. With less than
-    /// half of the average it evicts nothing, so that a large cache does not push out a small one.
+    /// This shard's part of the node's excess follows its part of the evictable keys. With less
+    /// than half of the average it evicts nothing, so that a large cache does not push out a small
+    /// one.
     fn own_part(&self, excess: usize) -> usize {
         let own = self.budget.evictable;
         let all = own + self.budget.others.held.evictable;

@@ -51,8 +51,8 @@ pub(super) fn in_partition(
     Quorum::majority(view.replicas(id)).is_reachable(view).then_some(Consistency::Quorum)
 }
 
-/// Whether the log may delete the expired keys that a bucket has in a partition. It reads a majority,
-/// so it could miss an extension of a TTL that fewer replicas have acknowledged.
+/// Whether the log may delete the expired keys that a bucket has in a partition. It reads a
+/// majority, so it could miss an extension of a TTL that fewer replicas have acknowledged.
 pub(super) fn deletes_expired(view: &ShardView, id: PartitionId, bucket: BucketId) -> bool {
     let Some(layout) = view.layout() else { return false };
     let level = layout.buckets.policy(bucket).map(|policy| policy.level).unwrap_or_default();

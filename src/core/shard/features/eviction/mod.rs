@@ -4,9 +4,9 @@
 //! replica and survives restarts as any delete does. Invariants: a key is deleted only if its
 //! record names an evicting bucket, and only at a level that meets every acknowledged write.
 //!
-//! Expired keys of any bucket go first, and somewhat earlier. Their purge cannot be hastened, because
-//! it waits out the skew of the clocks. So the log reads them, as for a strict read, and its leader
-//! deletes those that have expired by its own clock.
+//! Expired keys of any bucket go first, and somewhat earlier. Their purge cannot be hastened,
+//! because it waits out the skew of the clocks. So the log reads them, as for a strict read, and
+//! its leader deletes those that have expired by its own clock.
 //!
 //! A replica cannot simply drop a key. Its clock would then imply a delete of only the versions
 //! that it had, and an older version on another replica would win.
