@@ -161,6 +161,11 @@ fn scenarios_cross_the_bounds_of_restored_cloned_and_lost_disks() {
     assert_reaches("two_survivors_compare_their_pages", &["a log waited for a silent survivor"]);
 }
 
+#[test]
+fn a_scenario_deletes_expired_keys_to_make_room() {
+    assert_reaches("expired_keys_make_room", &["an expired key was deleted to make room"]);
+}
+
 /// Runs a regression scenario with a few seeds, until it has reached these coverage points.
 fn assert_reaches(name: &str, points: &[&str]) {
     let path = format!("{}/simulations/regressions/{name}.toml", env!("CARGO_MANIFEST_DIR"));

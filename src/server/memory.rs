@@ -21,8 +21,7 @@
 //! A reload can change the budget. The bounds of segments, bitmaps, dot logs, HTTP buffers and the
 //! queue of the search index, and the tuning of the allocator, follow only at the next start.
 //!
-//! Log replay needs about four segments, and up to two thirds of the stores' part besides the
-//! index.
+//! Log replay needs about four segments, and up to half of the stores' part besides the index.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -36,7 +36,7 @@ use crate::store::wal::bloom::Filter;
 use crate::time::Hlc;
 
 /// The drafts of one pass take at most about 1/`PASS_SHARE` of the tables' memory.
-const PASS_SHARE: usize = 3;
+const PASS_SHARE: usize = 4;
 const PASSES_MAX: u64 = 64;
 
 /// The state accumulated during replay.
