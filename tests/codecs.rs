@@ -5,19 +5,19 @@
 //! few. `PEERAGE_TEST_SEED` selects other inputs. This is a single test, because the allocator
 //! counts for the whole process.
 
-#![allow(unsafe_code, reason = "a global allocator cannot be written without it")]
-
+#[path = "harness/rust/counting.rs"]
+mod counting;
 #[path = "harness/rust/mod.rs"]
 mod harness;
 
-use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 
 use bytes::{Bytes, BytesMut};
+use counting::{Counting, MOST, TAKEN};
 use peerage_core::api::Cause;
 use peerage_core::causality::{
     Actor, Dot, Entry, Object, VersionVector, decode_context, encode_context,
@@ -38,39 +38,6 @@ const INPUT_BYTES_MAX: usize = 2_000;
 
 /// The number of inputs so far, and the latest one with the name of its codec.
 static LATEST: Mutex<(usize, &str, Vec<u8>)> = Mutex::new((0, "", Vec::new()));
-
-/// The system allocator, with counters for current and peak usage.
-struct Counting;
-
-static TAKEN: AtomicUsize = AtomicUsize::new(0);
-static MOST: AtomicUsize = AtomicUsize::new(0);
-
-fn take(bytes: usize) {
-    let taken = TAKEN.fetch_add(bytes, Ordering::Relaxed) + bytes;
-    MOST.fetch_max(taken, Ordering::Relaxed);
-}
-
-// SAFETY: every call is forwarded unchanged to the system allocator.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        take(layout.size());
-        // SAFETY: the caller keeps the contract of `alloc`.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        TAKEN.fetch_sub(layout.size(), Ordering::Relaxed);
-        // SAFETY: the pointer came from `alloc` with this layout.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-
-    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        take(size);
-        TAKEN.fetch_sub(layout.size(), Ordering::Relaxed);
-        // SAFETY: the pointer came from `alloc` with this layout.
-        unsafe { System.realloc(pointer, layout, size) }
-    }
-}
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;

@@ -165,8 +165,8 @@ pub(crate) const CONVERGENT_CHUNKS: u16 = 16_384;
 /// The time after its newest part at which an unfinished upload is dropped.
 pub(crate) const UPLOAD_IDLE_MS: u64 = 600_000;
 /// The former values and pages that the snapshots of a shard may hold, in bytes. They take at most
-/// a quarter as much as the shard's memory, outside the budget. At the limit the largest snapshot
-/// fails, and so does its backup.
+/// a quarter as much as the shard's memory, in place of cached values. At the limit the largest
+/// snapshot fails, and so does its backup.
 pub(crate) const SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// Time without a request after which a snapshot is dropped, in milliseconds.
 pub const SNAPSHOT_IDLE_MS: u64 = 120_000;
@@ -480,7 +480,7 @@ pub const PENDING_HANDSHAKES_MAX: usize = 256;
 /// Default limit on a node's stored hints (hinted handoff), in bytes. Further hints are refused, so
 /// a write that needs them is not acknowledged. The setting 0 disables hints.
 pub const HINT_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
-/// Minimum bytes charged per hint: about the memory that its key takes. The list of hints takes at
+/// Minimum bytes charged per hint: about the memory of a short key. The list of hints takes at
 /// most a quarter of a shard's memory.
 pub const HINT_BYTES_MIN: u64 = 256;
 /// Distance between two members' clocks beyond which they warn, in milliseconds.

@@ -291,7 +291,7 @@ impl Worker {
         self.store.budget.wal = bytes;
     }
 
-    /// Counts memory that the queues to other nodes take against the caches of this store.
+    /// Counts the memory of connections and peer queues against the caches of this store.
     pub fn set_link_memory(&mut self, bytes: usize) {
         self.store.budget.links = bytes;
     }
@@ -537,6 +537,12 @@ impl Worker {
     /// The approximate memory used by the store, the shard and their part of the WAL, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.store.memory_bytes() + self.store.budget.beside_table()
+    }
+
+    /// The store's part of that: its index, and its cached and pending values.
+    pub fn table_bytes(&self) -> [usize; 2] {
+        let index = self.store.needed_bytes() - self.store.budget.charged();
+        [index, self.store.memory_bytes() - index]
     }
 
     /// When the next turn is due even if nothing happens.

@@ -19,6 +19,7 @@ use peerage_core::time::Mono;
 use peerage_core::wire::{Condition, Conditions, peer};
 use tokio::time::{Duration, sleep};
 
+use super::memory_parts;
 use super::shared::Shared;
 use super::threads::shard::Mail;
 
@@ -186,6 +187,7 @@ pub(super) fn review(shared: &Shared) {
     let fill = health.fill_per_mille() / 10;
     let (memory, budget) = (&shared.memory, shared.memory.budget().total as u64);
     gauges.set_memory(budget, memory.clients() as u64, memory.stores() as u64, fill);
+    gauges.set_memory_parts(memory_parts::charged(shared));
     if fill >= MEMORY_WARNING_PERCENT && !*has_warned {
         tracing::warn!(node = %shared.name,
             "{fill} % of the memory for keys is in use; new values are refused at 100 %"

@@ -17,6 +17,7 @@ mod health;
 mod http;
 pub mod logging;
 mod memory;
+mod memory_parts;
 mod metrics;
 mod node;
 mod options;

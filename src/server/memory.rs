@@ -13,10 +13,11 @@
 //! * the search index, up to half; together with the previous item at most two thirds are counted;
 //! * writes on their way to disk;
 //! * value caches, which get a quarter, and at most half of what the rest leaves;
-//! * in place of cached values, the queues to the disk and to other nodes.
+//! * in place of cached values, the queues to the disk and to other nodes, the dot logs, snapshots,
+//!   connections and HTTP bodies.
 //!
-//! Outside the budget a node uses about 10 MB for threads, up to one segment during compaction, and
-//! up to 5 % of the budget (at least 6 MB) for recent writes that another replica may lack.
+//! `memory_parts.rs` reports each part. Outside the budget a node uses about 10 MB for threads, up
+//! to one segment during compaction, and the memory of the requests that shards are running.
 //!
 //! A reload can change the budget. The bounds of segments, bitmaps, dot logs, HTTP buffers and the
 //! queue of the search index, and the tuning of the allocator, follow only at the next start.
@@ -34,6 +35,7 @@ use peerage_core::limits::{
 };
 use peerage_core::shard::{Meter, ShardId};
 
+use super::memory_parts::Parts;
 use super::os::cgroup;
 use super::peer::queue::LinkMemory;
 use super::pool::Pool;
@@ -72,8 +74,9 @@ pub(crate) struct Memory {
     withheld: usize,
     pub(crate) pool: Pool,
     taken: Vec<(AtomicUsize, AtomicUsize)>,
-    /// The subscriptions and watched keys of all connections, which count as client memory.
+    /// The subscriptions, watched keys and blocked commands, which count as client memory.
     pub(crate) connection_state: Meter,
+    pub(crate) parts: Parts,
     /// The filters and bitmaps of the log. Each store counts a part of them as its own.
     pub(crate) wal: AtomicUsize,
     /// The same for the queues to other nodes.
@@ -185,6 +188,7 @@ impl Memory {
             taken,
             links,
             connection_state: Meter::default(),
+            parts: Parts::new(shards),
             wal: AtomicUsize::new(0),
             outpaced_shards: AtomicUsize::new(0),
             is_overdrawn: AtomicBool::new(false),
@@ -227,7 +231,7 @@ impl Memory {
         self.taken.iter().map(|taken| taken.0.load(Ordering::Relaxed)).sum()
     }
 
-    /// Bytes of all client buffers, subscriptions and watched keys.
+    /// Bytes of all client buffers and connection state.
     pub(crate) fn clients(&self) -> usize {
         self.buffers() + self.connection_state.bytes()
     }

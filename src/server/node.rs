@@ -271,6 +271,11 @@ impl Node {
         Readiness::of(&self.view(), &self.shared.stats.gauges, None).obstacle
     }
 
+    /// The name and the bytes of each part of the memory that is charged to the budget.
+    pub fn memory_parts(&self) -> Vec<(&'static str, usize)> {
+        crate::memory_parts::charged(&self.shared)
+    }
+
     /// Replaces the accepted client tokens, if the node requires any. Connections whose token is
     /// gone must authenticate again.
     pub fn replace_tokens(&self, tokens: Tokens) {
@@ -375,6 +380,7 @@ impl Node {
             core.set_page_bytes(options.page_bytes);
             core.set_keyspace_events(options.keyspace_events);
             core.set_awaits_bootstrap(!options.cluster.peer_names.is_empty());
+            self.shared.memory.parts.add_account(shard, core.account());
             let worker = Worker::new(core, store);
             self.spawn(&format!("shard-{index}"), move |shared| {
                 if let Err(error) = threads::shard::run(shared, shard, worker) {

@@ -33,6 +33,10 @@ def outcomes(client, commands):
     return replies
 
 
+def memory(node):
+    return node.ask("INFO")["memory"]
+
+
 def with_ids(client, ids, commands, *attempt):
     pairs = zip(ids, commands, strict=True)
     named = [words for one, command in pairs for words in (("KV.ID", one, *attempt), command)]
@@ -58,10 +62,11 @@ class Results(MemoryCase):
             client.call("SET", key, value)
             ids.append(request_id())
             self.assertTrue(with_ids(client, ids[-1:], [("GETDEL", key)], "FIRST") == [value])
-        outcomes(client, [("INCR", key) for key in keys])
+        for key in keys:
+            client.call("INCR", key)
         self.assert_within_budget(node)
         retries = [with_ids(client, [ids[it]], [("GETDEL", keys[it])])[0] for it in (299, 0)]
-        self.assertTrue(retries[0] == value)
+        self.assertTrue(retries[0] == value, retries[0][:200])
         self.assertRegex(retries[1][:100], "^UNKNOWN")
         self.assertEqual(node.ask("OUTCOME", request_id=ids[0], key=keys[0])["outcome"], "applied")
         self.assertEqual(client.call("MGET", keys[0], keys[299]), ["1", "1"])
@@ -75,9 +80,10 @@ class Results(MemoryCase):
             replies = with_ids(client, ids[first:], commands[first : first + 250], "FIRST")
             self.assertEqual(set(replies), {1})
         for _ in range(2):
-            replies = with_ids(node.connect(), ids[::20], commands[::20])
+            client, retried = node.connect(), range(0, len(ids), 40)
+            replies = [with_ids(client, [ids[it]], [commands[it]])[0] for it in retried]
             self.assertEqual({str(reply).split()[0] for reply in replies}, {"1", "UNKNOWN"})
-            counters = node.connect().call("MGET", *(key for _, key in commands[::20]))
+            counters = client.call("MGET", *(commands[it][1] for it in retried))
             self.assertEqual(set(counters), {"1"})
             node.stop()
             node.start()
@@ -100,7 +106,7 @@ class Connections(MemoryCase):
         (node,) = self.nodes(1)
 
         def client_bytes():
-            return node.ask("INFO")["memory"]["client_bytes"]
+            return memory(node)["client_bytes"]
 
         with ExitStack() as stack:
             for number in range(20):
@@ -109,7 +115,7 @@ class Connections(MemoryCase):
                 if str(refusal := outcome(client)).startswith("OVERLOADED"):
                     break
                 [client.receive() for _ in range(replies - 1)]
-            self.assertIn("held by subscriptions and watched keys", refusal)
+            self.assertIn("held by subscriptions, watched keys", refusal)
             wait_for("the charge", lambda: CLIENT_BYTES / 4 < client_bytes() < CLIENT_BYTES / 2)
             small = [("WATCH", "a"), ("MULTI",), ("SET", "a", 1), ("EXEC",)]
             self.assertEqual(node.connect().pipeline(small)[-1], ["OK"])
@@ -120,6 +126,41 @@ class Connections(MemoryCase):
 
     def test_watched_keys_count_as_client_memory(self):
         self.check_state("WATCH", 5_000, replies=1)
+
+    def test_a_blocking_command_is_charged_for_its_keys_until_it_ends(self):
+        (node,) = self.nodes(1)
+        client, keys = node.connect(), [f"{{queue}}{number}" for number in range(20_000)]
+        self.assertIn(NEVER_FITS, outcomes(client, [("BLPOP", *keys, 0)])[0])
+        client.send("BLPOP", *keys[:5_000], 0)
+        wait_for("the charge", lambda: memory(node)["parts"]["connection_state_bytes"] > MIB)
+        node.connect().call("LPUSH", keys[0], "job")
+        self.assertEqual(client.receive(), [keys[0], "job"])
+        wait_for("the release", lambda: memory(node)["parts"]["connection_state_bytes"] == 0)
+
+
+class Report(MemoryCase):
+    def test_the_status_and_the_metrics_show_the_parts_and_what_is_unaccounted(self):
+        node = self.enterContext(temporary_nodes(1, *FLAGS))[0]
+        form([node])
+        writes = [("SET", number, "v") for number in range(10_000)]
+        client = self.enterContext(node.connect())
+        with_ids(client, [request_id() for _ in writes], writes, "FIRST")
+        wait_for("the ids", lambda: memory(node)["parts"]["request_ids_bytes"] > MIB)
+        wait_for("the connections", lambda: memory(node)["parts"]["connections_bytes"] > 0)
+        status, metrics = node.ask("STATUS")["memory"], node.metrics()
+        for name in ("index", "values", "request_ids", "connections"):
+            self.assertGreater(status["parts"][f"{name}_bytes"], 0)
+            self.assertGreater(metrics[f'peerage_memory_part_bytes{{part="{name}"}}'], 0)
+        line = r"memory: .* of 64.0 MiB \(.*request ids .*\), and .* unaccounted"
+        self.assertRegex(node.cli("status", "-o", "table"), line)
+        self.assertGreater(metrics["peerage_memory_unaccounted_bytes"], 0)
+
+        def adds_up():
+            now = memory(node)
+            total = sum(now["parts"].values()) + now["unaccounted_bytes"]
+            return abs(total - node.memory_bytes("RssAnon")) < MIB
+
+        wait_for("the sum to be the anonymous memory", adds_up)
 
 
 class NeverFits(MemoryCase):

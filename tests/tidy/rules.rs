@@ -332,7 +332,7 @@ const UNSAFE_FILES: &[&str] = &[
     "src/server/memory.rs",
     "src/server/os/sched.rs",
     "src/server/os/rcv_lowat.rs",
-    "tests/codecs.rs",
+    "tests/harness/rust/counting.rs",
 ];
 
 const LINE_COLUMNS_MAX: usize = 100;

@@ -1,8 +1,10 @@
 //! `status`, `ring`, `explain` and `conflicts`: inspect the cluster and its data.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, Write};
 
+use bytesize::ByteSize;
 use clap::Args;
 use peerage_client::{Answer, Call};
 use peerage_core::api::Mode;
@@ -205,7 +207,7 @@ pub(crate) fn show_status(
         if !lines.is_empty() {
             writeln!(out, "\n{}", lines.join("\n")).map_err(Failure::output)?;
         }
-        if let Some(text) = divergence(answer) {
+        for text in [divergence(answer), memory(answer)].into_iter().flatten() {
             writeln!(out, "\n{text}").map_err(Failure::output)?;
         }
     }
@@ -309,6 +311,24 @@ fn divergence(answer: &Answer) -> Option<String> {
         counted(partitions, "partition")
     );
     (events > 0).then_some(text)
+}
+
+/// The queried node's use of its memory budget, with the largest parts.
+fn memory(answer: &Answer) -> Option<String> {
+    const PARTS_SHOWN: usize = 3;
+    let memory: Answer = serde_json::from_str(answer.raw("memory")?.get()).ok()?;
+    let parts: BTreeMap<String, u64> = serde_json::from_str(memory.raw("parts")?.get()).ok()?;
+    let (charged, budget) = (parts.values().sum::<u64>(), memory.number("budget_bytes")?);
+    let mut parts: Vec<(u64, String)> = parts.into_iter().map(|(name, it)| (it, name)).collect();
+    parts.sort_unstable();
+    let describe = |(bytes, name): &(u64, String)| {
+        format!("{} {}", name.trim_end_matches("_bytes").replace('_', " "), ByteSize(*bytes))
+    };
+    let largest: Vec<String> = parts.iter().rev().take(PARTS_SHOWN).map(describe).collect();
+    let (charged, budget, largest) = (ByteSize(charged), ByteSize(budget), largest.join(", "));
+    let unaccounted = memory.number("unaccounted_bytes").map(ByteSize);
+    let rest = unaccounted.map_or_else(String::new, |bytes| format!(", and {bytes} unaccounted"));
+    Some(format!("memory: {charged} of {budget} ({largest}){rest}"))
 }
 
 impl Ring {

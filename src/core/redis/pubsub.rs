@@ -13,7 +13,7 @@ use crate::hash::BucketId;
 /// which no text does.
 const SHARD_PREFIX: &[u8] = b"\xff\0shard\0\xff";
 /// The memory of a subscription besides its name and its compiled pattern, in bytes.
-const SUBSCRIPTION_BYTES: usize = 352;
+const SUBSCRIPTION_BYTES: usize = 368;
 
 /// The name that a channel has inside the cluster.
 pub(crate) fn channel(name: Bytes, is_sharded: bool) -> Bytes {

@@ -1,9 +1,9 @@
 //! What one connection may take of the node's memory for clients.
 //!
 //! A request that could not fit even if its client were alone is refused before it takes the
-//! memory, with an error that does not advise a retry. Subscriptions and watched keys outlast their
-//! commands, so backpressure cannot free them. They are charged before they are made, and those of
-//! all connections take at most half of the memory for clients.
+//! memory, with an error that does not advise a retry. Subscriptions, watched keys and blocked
+//! commands may last for any time, so backpressure cannot free them. This *connection state* is
+//! charged before it is made, and takes at most half of the memory for clients.
 
 use crate::api::Fault;
 use crate::limits::PRESSURE_READ_BYTES;
@@ -13,12 +13,13 @@ use crate::shard::{Charge, Meter};
 pub(super) const KEY_BYTES: usize = 256;
 /// The retry-after hint when others hold the memory, in milliseconds.
 const RETRY_MS: u32 = 1_000;
+const STATE: &str = "subscriptions, watched keys and blocked commands";
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Allowance {
     /// The memory for all clients, in bytes.
     pub(super) bytes_max: usize,
-    /// The subscriptions and watched keys of all connections.
+    /// The state of all connections.
     pub(super) state: Meter,
 }
 
@@ -50,8 +51,8 @@ impl Allowance {
         if bytes > self.bytes_max { Err(too_large("request", self.bytes_max)) } else { Ok(()) }
     }
 
-    /// Adds `bytes` to the charge for a connection's subscriptions or watched keys. A quarter of
-    /// their memory is reserved for small charges, so that a few clients cannot stop every WATCH.
+    /// Adds `bytes` to the charge for some connection state. A quarter of the memory for that
+    /// is reserved for small charges, so that a few clients cannot stop every WATCH.
     pub(super) fn charge(&self, charge: &mut Charge, bytes: usize) -> Result<(), Fault> {
         let (own, all) = (charge.bytes() + bytes, self.bytes_max / 2);
         let bytes_max = if own > PRESSURE_READ_BYTES { all - all / 4 } else { all };
@@ -59,11 +60,10 @@ impl Allowance {
             Ok(())
         } else if own > bytes_max {
             Err(never_fits(&format!(
-                "this node's memory for clients allows {bytes_max} bytes of subscriptions and \
-                 watched keys"
+                "this node's memory for clients allows {bytes_max} bytes of {STATE}"
             )))
         } else {
-            let what = String::from("too much memory is held by subscriptions and watched keys");
+            let what = format!("too much memory is held by {STATE}");
             Err(Fault::Overloaded { what, retry_after_ms: RETRY_MS })
         }
     }

@@ -140,9 +140,14 @@ impl Connection {
         self.counters = Some(counters);
     }
 
-    /// Charges its subscriptions and watched keys to `meter`, which all connections share.
+    /// Charges its state (`allowance.rs`) to `meter`, which all connections share.
     pub fn set_state_meter(&mut self, meter: Meter) {
         self.allowance.state = meter;
+    }
+
+    /// The memory of the codec between commands, besides its state, in bytes.
+    pub fn idle_bytes(&self) -> usize {
+        if let Codec::Resp(decoder) = &self.codec { decoder.idle_bytes() } else { 0 }
     }
 
     /// Sets the memory for all clients, in bytes.

@@ -103,6 +103,8 @@ pub(crate) struct Client {
     /// The total bytes received; `sent_bytes` is the total sent.
     received_bytes: u64,
     sent_bytes: u64,
+    /// `received_bytes` at the last sweep.
+    swept_bytes: u64,
     /// The client has shut down its sending side.
     ended: bool,
     /// No more input is decoded, even if some is buffered.
@@ -192,6 +194,7 @@ impl Client {
             read_ahead_bytes: 0,
             received_bytes: 0,
             sent_bytes: 0,
+            swept_bytes: 0,
             ended: false,
             closing: false,
         }
@@ -247,6 +250,17 @@ impl Client {
             };
         }
         before == Reader::Paused && self.reader == Reader::Stuck || self.stall == Some(Stall::Held)
+    }
+
+    /// Frees the room for calls if the client has sent nothing since the last sweep. Returns the
+    /// memory that the connection keeps between commands, in bytes.
+    pub(crate) fn sweep_room(&mut self) -> usize {
+        if std::mem::replace(&mut self.swept_bytes, self.received_bytes) == self.received_bytes {
+            self.pipeline.shrink_to_fit();
+            self.requests.shrink_to_fit();
+        }
+        let requests = self.requests.capacity() * size_of::<Option<(RequestSlot, Permit)>>();
+        self.codec.idle_bytes() + self.pipeline.spare_bytes() + requests
     }
 
     /// Frees the requests that were read ahead, and queues a last error in their place. Returns

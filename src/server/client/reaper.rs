@@ -9,8 +9,8 @@
 //!
 //! Memory grows with the bytes received, never with a length that a client announces. All
 //! connections share `client_bytes_max`; a pending reply counts as the size of its connection's
-//! last replies. Subscriptions and watched keys take up to half of it (`wire/allowance.rs`), and
-//! the limits below apply to the rest.
+//! last replies. Connection state takes up to half of it (`wire/allowance.rs`), and the limits
+//! below apply to the rest.
 //!
 //! * Above half of `client_bytes_max`, the node applies backpressure. It reads only from
 //!   connections that hold at most 4 KiB, 4 KiB and one command at a time. A thread that is within
@@ -84,6 +84,7 @@ pub(crate) async fn sweep(shell: Rc<Shell>) {
             }
             let Some(socket) = shell.socket(slot) else { continue };
             check_timeouts(&shell, now, slot, &socket, timeouts);
+            shell.charge_connection(&socket);
             if !shell.is_under_pressure() {
                 shell.end_priority(slot);
                 resume(&shell, slot, &socket);

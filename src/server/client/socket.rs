@@ -15,6 +15,7 @@ use std::task::Poll;
 
 use peerage_core::api::Reply;
 use peerage_core::limits::PRESSURE_READ_BYTES;
+use peerage_core::shard::Charge;
 use peerage_core::time::{Mono, Now};
 use peerage_core::turn::Worker;
 use peerage_core::wire::{self, ClientsCall, ClientsFound, ControlAnswer, ControlCall, Discovery};
@@ -39,6 +40,9 @@ use crate::threads::shard::Shell;
 /// Bytes that one read of a socket takes at most.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
 
+/// What the runtime allocates for a connection's task and socket, in bytes.
+const TASK_BYTES: usize = 1_024;
+
 /// The number of reply buffers written to one connection before it yields to others.
 const SETTLE_ROUNDS: u32 = 4;
 
@@ -62,6 +66,8 @@ pub(crate) struct ClientSocket {
     pub(crate) watch: RefCell<TimeoutState>,
     /// The memory held, as counted in the thread's total.
     pub(crate) kept: Cell<usize>,
+    /// The memory that it takes even without a request, as of the last sweep.
+    charge: RefCell<Charge>,
     /// Reading is paused because of memory pressure.
     pub(crate) is_held_back: Cell<bool>,
     pub(super) place: QueueEntry,
@@ -121,6 +127,7 @@ impl Shell {
             client: RefCell::new(client),
             watch: RefCell::new(TimeoutState::new(self.shared.clock.mono())),
             kept: Cell::new(0),
+            charge: RefCell::default(),
             is_held_back: Cell::new(false),
             place: QueueEntry::default(),
             low_water: LowWaterMark::default(),
@@ -187,8 +194,8 @@ impl Shell {
         socket.mark_touched(slot, touched);
     }
 
-    /// Whether client buffers are under memory pressure: above half of what subscriptions and
-    /// watched keys leave them. The other half is for replies in flight.
+    /// Whether client buffers are under memory pressure: above half of what connection state
+    /// leaves them. The other half is for replies in flight.
     pub(crate) fn is_under_pressure(&self) -> bool {
         self.would_exceed(2, 0)
     }
@@ -215,6 +222,13 @@ impl Shell {
     pub(super) fn update_client_memory(&self, socket: &ClientSocket) {
         let kept = socket.client.borrow().kept_bytes();
         self.kept.set(self.kept.get() - socket.kept.replace(kept) + kept);
+    }
+
+    /// Charges the memory that a connection takes even without a request.
+    pub(super) fn charge_connection(&self, socket: &ClientSocket) {
+        let bytes =
+            size_of::<ClientSocket>() + TASK_BYTES + socket.client.borrow_mut().sweep_room();
+        socket.charge.borrow_mut().set(&self.shared.memory.parts.connections, bytes);
     }
 
     /// Removes a closing client's memory from the accounting.

@@ -3,7 +3,6 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -12,8 +11,8 @@ use bytes::Bytes;
 use peerage_core::api::Fault;
 use peerage_core::config::Config;
 use peerage_core::limits::{HTTP_BUFFER_BYTES_MAX, SLOW_BYTES_PER_MS};
+use peerage_core::shard::{Charge, Meter};
 use peerage_core::wire;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
 use super::App;
@@ -27,8 +26,7 @@ const RETRY_MS: u32 = 1_000;
 
 #[derive(Debug)]
 pub(super) struct Buffers {
-    /// One permit for each byte.
-    free: Arc<Semaphore>,
+    pub(super) meter: Meter,
     bytes_max: usize,
 }
 
@@ -36,7 +34,7 @@ pub(super) struct Buffers {
 #[derive(Debug)]
 struct Charged<T> {
     bytes: T,
-    _charge: OwnedSemaphorePermit,
+    _charge: Charge,
 }
 
 impl Buffers {
@@ -44,7 +42,7 @@ impl Buffers {
     pub(super) fn new(config: &Config) -> Self {
         let longest = (BATCH_VALUES * config.value_bytes_max).min(HTTP_BUFFER_BYTES_MAX / 2);
         let bytes_max = Budget::of(config).clients.max(longest).min(HTTP_BUFFER_BYTES_MAX);
-        Self { free: Arc::new(Semaphore::new(bytes_max)), bytes_max }
+        Self { meter: Meter::default(), bytes_max }
     }
 
     /// The same bytes, charged for as long as they exist.
@@ -52,15 +50,17 @@ impl Buffers {
         if bytes.len() > self.bytes_max {
             return Err(wire::too_large("reply", self.bytes_max).into());
         }
-        Ok(Bytes::from_owner(Charged { _charge: self.charge(bytes.len())?, bytes }))
+        let mut charge = Charge::default();
+        self.add(&mut charge, bytes.len())?;
+        Ok(Bytes::from_owner(Charged { bytes, _charge: charge }))
     }
 
-    fn charge(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
-        let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Arc::clone(&self.free).try_acquire_many_owned(permits).map_err(|_used_up| {
-            let what = String::from("too much memory is held by HTTP requests and responses");
-            Fault::Overloaded { what, retry_after_ms: RETRY_MS }.into()
-        })
+    fn add(&self, charge: &mut Charge, bytes: usize) -> Result<(), Problem> {
+        if charge.try_add(&self.meter, bytes, self.bytes_max) {
+            return Ok(());
+        }
+        let what = String::from("too much memory is held by HTTP requests and responses");
+        Err(Fault::Overloaded { what, retry_after_ms: RETRY_MS }.into())
     }
 }
 
@@ -86,7 +86,7 @@ impl App {
     ) -> Result<Bytes, Problem> {
         let clock = self.settings.clock;
         let deadline = clock.instant(clock.mono()) + self.request_time;
-        let (mut bytes, mut charge) = (Vec::new(), self.buffers.charge(0)?);
+        let (mut bytes, mut charge) = (Vec::new(), Charge::default());
         loop {
             let received = bytes.len() as u64;
             let expected = received.saturating_add(body.size_hint().lower());
@@ -98,7 +98,7 @@ impl App {
                 Ok(None) => return Ok(Bytes::from_owner(Charged { bytes, _charge: charge })),
                 Ok(Some(Ok(frame))) => {
                     let data = frame.into_data().unwrap_or_default();
-                    charge.merge(self.buffers.charge(data.len())?);
+                    self.buffers.add(&mut charge, data.len())?;
                     bytes.extend_from_slice(&data);
                 }
                 Ok(Some(Err(error))) => {

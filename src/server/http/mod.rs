@@ -122,6 +122,7 @@ impl Server {
 
     /// Starts to serve requests for a node.
     pub(super) fn attach(&self, shared: Arc<Shared>) {
+        shared.memory.parts.http.get_or_init(|| self.app.buffers.meter.clone());
         self.app.backend.get_or_init(|| Backend::new(shared));
     }
 

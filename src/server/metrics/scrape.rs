@@ -42,6 +42,7 @@ use super::ShardMetrics;
 use super::exposition::{Exposition, Labels, Sample};
 use crate::data_dir::volume::Size;
 use crate::logging;
+use crate::memory_parts;
 use crate::os::process::resident_bytes;
 use crate::shared::{Shared, Stage};
 
@@ -176,6 +177,14 @@ fn memory(out: &mut Exposition, shared: &Shared) {
         ("reserved", memory.budget().clients.saturating_sub(memory.clients())),
     ];
     out.family(Gauge, "peerage_memory_used_bytes", "Use of the memory budget.", by("use", used));
+    let parts = memory_parts::charged(shared);
+    let (help, unaccounted) =
+        ("Memory that is charged to the budget.", shared.stats.gauges.unaccounted_bytes());
+    out.family(Gauge, "peerage_memory_part_bytes", help, by("part", parts));
+    if let Some(bytes) = unaccounted {
+        let help = "Anonymous memory beyond those parts: stacks, work in progress and free heap.";
+        out.gauge("peerage_memory_unaccounted_bytes", help, bytes);
+    }
     let fill = Sample::thousandths(shared.health.fill_per_mille().cast_signed());
     out.gauge("peerage_memory_fill_ratio", "How full the memory for keys is.", fill);
     let is_full = shared.stats.gauges.conditions().has(Condition::OutOfMemory);

@@ -355,9 +355,11 @@ impl Shell {
     fn publish_health(&self, now: Mono, worker: &mut Worker) {
         let shared = &self.shared;
         worker.set_log_memory(shared.memory.wal.load(Ordering::Relaxed) / shared.shards.len());
-        worker.set_link_memory(shared.memory.links.bytes() / shared.shards.len());
+        let displacing = shared.memory.links.bytes() + shared.memory.parts.displacing_bytes();
+        worker.set_link_memory(displacing / shared.shards.len());
         self.share_budget(worker, true);
         shared.memory.set_store(self.id, worker.memory_bytes());
+        shared.memory.parts.set_table(self.id, worker.table_bytes());
         shared.memory.set_clients(self.id, self.kept.get());
         shared.health.on_alive(self.id, now);
         if shared.health.set_memory(self.id, worker.memory_fill()) {

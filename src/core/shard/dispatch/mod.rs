@@ -43,8 +43,8 @@ use crate::shard::features::freshness::{Reporter, Rounds};
 use crate::shard::features::{Bootstrap, Evictor, Notifier, Redis, changes, redis};
 use crate::shard::protocol::{Counters, Input, Output, Recovered, Seq, ShardId, Ticket};
 use crate::shard::replica::{
-    Category, Clocks, Duty, Forwards, MemoryBudget, MemoryUse, Partition, Partitions,
-    RepairSchedule, RequestTable, Table,
+    Account, Category, Charge, Clocks, Duty, Forwards, MemoryBudget, MemoryUse, Partition,
+    Partitions, RepairSchedule, RequestTable, Table,
 };
 use crate::shard::replication::anti_entropy::{Divergence, SyncConfig};
 use crate::shard::replication::hints::{HintBytes, HintsHeld};
@@ -63,6 +63,8 @@ use observers::Observers;
 pub struct Shard {
     pub(super) shared: Shared,
     pub(super) features: Features,
+    /// See [`Shard::memory_use`].
+    charges: Vec<Charge>,
 }
 
 /// The configuration and recovered state with which a shard starts.
@@ -152,7 +154,7 @@ impl Shard {
             rounds: Rounds::default(),
             reporter: Reporter::default(),
         };
-        Self { shared, features }
+        Self { shared, features, charges: Vec::new() }
     }
 
     /// Prefetches the partition state needed for these upcoming accesses. The flag is true for
@@ -338,23 +340,34 @@ impl Shard {
         self.features.consensus.page_cache.bytes_max = bytes_max;
     }
 
-    /// The memory that the shard uses besides its table. O(members).
-    pub(crate) fn memory_use(&self) -> MemoryUse {
-        let bytes = |category| self.shared.partitions.account[category].bytes();
-        let remembered = bytes(Category::RequestIds)
-            + bytes(Category::Results)
-            + bytes(Category::RecentResults)
-            + self.features.consensus.page_cache.memory_bytes()
-            + self.shared.partitions.chunked.counts.memory_bytes()
-            + bytes(Category::Scripts)
-            + self.features.redis.tracking.as_ref().map_or(0, |tracking| tracking.memory_bytes())
-            + self.features.observers.notifier.memory_bytes()
-            + self.features.observers.journal.memory_bytes()
-            + self.features.hints.memory_bytes();
-        let queued = self.features.disk_queue.memory_bytes()
-            + bytes(Category::DotLogs)
-            + self.shared.partitions.expiring.expired.waiting_bytes();
-        MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered, queued }
+    /// The memory of the shard's tables.
+    pub fn account(&self) -> &Account {
+        &self.shared.partitions.account
+    }
+
+    /// Charges the tables that count their own bytes, and returns the sums of the account.
+    /// O(members).
+    pub(crate) fn memory_use(&mut self) -> MemoryUse {
+        let (partitions, features) = (&self.shared.partitions, &self.features);
+        let tracking = features.redis.tracking.as_ref();
+        let counted = [
+            (Category::Purges, partitions.expiring.memory_bytes()),
+            (Category::ExpiredKeys, partitions.expiring.expired.waiting_bytes()),
+            (Category::Collections, features.consensus.page_cache.memory_bytes()),
+            (Category::Collections, partitions.chunked.counts.memory_bytes()),
+            (Category::Tracking, tracking.map_or(0, |tracking| tracking.memory_bytes())),
+            (Category::Notifications, features.observers.notifier.memory_bytes()),
+            (Category::ChangeFeed, features.observers.journal.memory_bytes()),
+            (Category::Hints, features.hints.memory_bytes()),
+            (Category::Snapshots, features.consensus.snapshots.memory_bytes()),
+            (Category::Snapshots, partitions.key_snapshots.memory_bytes()),
+            (Category::DiskQueue, features.disk_queue.memory_bytes()),
+        ];
+        self.charges.resize_with(counted.len(), Charge::default);
+        for (charge, (category, bytes)) in self.charges.iter_mut().zip(counted) {
+            charge.set(&partitions.account[category], bytes);
+        }
+        MemoryUse::of(&partitions.account)
     }
 
     pub(crate) fn refuse(&mut self, requests: RefusedRequests) {

@@ -15,6 +15,10 @@ use std::sync::atomic::Ordering::Relaxed;
 /// A kind of table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Category {
+    /// When each key with a TTL, and each tombstone, is to be purged.
+    Purges,
+    /// The keys that have expired, and wait to be deleted.
+    ExpiredKeys,
     /// The ids of recent plain writes, and fenced ids.
     RequestIds,
     /// The results of writes through a log, for retries by clients.
@@ -22,8 +26,22 @@ pub enum Category {
     /// The same for retries by coordinators.
     RecentResults,
     Scripts,
+    /// Decoded pages and counts of large collections.
+    Collections,
+    /// The keys that clients track.
+    Tracking,
+    /// Keyspace notifications that are due later.
+    Notifications,
+    ChangeFeed,
+    Hints,
     /// The writes that another replica may lack.
     DotLogs,
+    /// What replicas note about keys until they are rebuilt, or all have seen a delete or a retry.
+    Repair,
+    /// What has changed since a backup or a listing began.
+    Snapshots,
+    /// The writes that wait for the disk.
+    DiskQueue,
 }
 
 /// One meter for each [`Category`]. Its clones share the meters.
@@ -43,8 +61,24 @@ pub struct Charge {
 }
 
 impl Category {
-    pub const ALL: [Self; 5] =
-        [Self::RequestIds, Self::Results, Self::RecentResults, Self::Scripts, Self::DotLogs];
+    /// Every category, with its name in the status and the metrics.
+    pub const ALL: [(Self, &str); 15] = [
+        (Self::Purges, "purges"),
+        (Self::ExpiredKeys, "expired_keys"),
+        (Self::RequestIds, "request_ids"),
+        (Self::Results, "results"),
+        (Self::RecentResults, "recent_results"),
+        (Self::Scripts, "scripts"),
+        (Self::Collections, "collections"),
+        (Self::Tracking, "tracking"),
+        (Self::Notifications, "notifications"),
+        (Self::ChangeFeed, "change_feed"),
+        (Self::Hints, "hints"),
+        (Self::DotLogs, "dot_logs"),
+        (Self::Repair, "repair"),
+        (Self::Snapshots, "snapshots"),
+        (Self::DiskQueue, "disk_queue"),
+    ];
 }
 
 impl Index<Category> for Account {
@@ -145,7 +179,10 @@ mod tests {
     #[test]
     fn every_category_has_its_own_meter() {
         assert!(
-            Category::ALL.iter().enumerate().all(|(index, &category)| category as usize == index)
+            Category::ALL
+                .iter()
+                .enumerate()
+                .all(|(index, &(category, _))| category as usize == index)
         );
     }
 }

@@ -46,6 +46,10 @@ pub(crate) struct KeySnapshot {
 }
 
 impl KeySnapshots {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.open.is_empty()

@@ -2,8 +2,9 @@
 //!
 //! The purge schedule grows with the keys, like the index. Everything else is remembered about
 //! recent requests or for absent nodes. Each of those tables has a fixed limit in `limits.rs`, and
-//! gets at most a share of the shard's budget if that is less.
+//! gets at most a share of the shard's budget if that is less. `account.rs` counts what they hold.
 
+use super::account::{Account, Category};
 use crate::limits::{
     JOURNAL_BYTES_MAX, LOG_RESULT_BYTES_MAX, MEMBER_COUNT_BYTES_MAX, PAGE_CACHE_BYTES_MAX,
     REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX, SNAPSHOT_BYTES_MAX, TRACKING_BYTES_MAX,
@@ -39,8 +40,36 @@ pub(crate) struct MemoryUse {
     pub(crate) schedule: usize,
     /// Request ids, results for retries, caches, the journal and the list of hints.
     pub(crate) remembered: usize,
-    /// The writes that wait for the disk, the dot logs, and the list of expired keys.
+    /// What must not make the node refuse values or evict keys, because a slow disk, an absent peer
+    /// or a backup causes it. It takes the place of cached values.
     pub(crate) queued: usize,
+}
+
+impl MemoryUse {
+    pub(crate) fn of(account: &Account) -> Self {
+        let mut sums = Self::default();
+        for (category, _) in Category::ALL {
+            let sum = match category {
+                Category::Purges => &mut sums.schedule,
+                Category::RequestIds
+                | Category::Results
+                | Category::RecentResults
+                | Category::Scripts
+                | Category::Collections
+                | Category::Tracking
+                | Category::Notifications
+                | Category::ChangeFeed
+                | Category::Hints => &mut sums.remembered,
+                Category::ExpiredKeys
+                | Category::DotLogs
+                | Category::Repair
+                | Category::Snapshots
+                | Category::DiskQueue => &mut sums.queued,
+            };
+            *sum += account[category].bytes();
+        }
+        sums
+    }
 }
 
 impl Default for MemoryBudget {
@@ -65,7 +94,7 @@ impl MemoryBudget {
         LOG_RESULT_BYTES_MAX.min(self.0 / RESULTS_SHARE)
     }
 
-    /// The bytes that snapshots may take. They are not charged, so that they fail no write.
+    /// The bytes that snapshots may take. They displace cached values, but fail no write.
     pub(crate) fn snapshot_bytes(self) -> usize {
         SNAPSHOT_BYTES_MAX.min(self.0 / SNAPSHOTS_SHARE)
     }

@@ -19,7 +19,7 @@ pub(crate) struct Budget {
     pub(crate) search: usize,
     /// This shard's part of the WAL's filters and bitmaps.
     pub(crate) wal: usize,
-    /// This shard's part of the queues to other nodes.
+    /// This shard's part of the connections, and of the queues to other nodes.
     pub(crate) links: usize,
     pub(crate) shard: MemoryUse,
     /// The index entries of this shard's keys that can be evicted now.
@@ -65,7 +65,7 @@ impl Budget {
 
     /// The part of the budget that the table cannot use. Memory that deleting keys would not free
     /// takes at most two thirds, and the search index at most half, so they cannot stop all writes.
-    pub(super) fn charged(&self) -> usize {
+    pub(crate) fn charged(&self) -> usize {
         let lasting = self.search.min(self.max / 2) + self.shard.remembered;
         self.shard.schedule + self.wal + lasting.min(self.max / 3 * 2)
     }

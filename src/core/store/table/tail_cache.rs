@@ -55,6 +55,8 @@ pub(in crate::store) struct Piece {
     /// Their offset in the segment file.
     pub(in crate::store) offset: u64,
     pub(in crate::store) bytes: Bytes,
+    /// The unused room of the buffers that it keeps allocated.
+    pub(in crate::store) spare_bytes: usize,
 }
 
 /// The part of a cache of this many bytes that is for the tail.
@@ -68,7 +70,7 @@ impl Piece {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.bytes.len() / usize::from(self.holders) + OVERHEAD_BYTES
+        (self.bytes.len() + self.spare_bytes) / usize::from(self.holders) + OVERHEAD_BYTES
     }
 }
 
@@ -191,6 +193,7 @@ mod tests {
         let piece = |segment, offset| Piece {
             segment,
             holders: 1,
+            spare_bytes: 0,
             offset,
             bytes: (0..16).map(|at| u8::try_from(offset + at).unwrap()).collect(),
         };
@@ -227,7 +230,13 @@ mod tests {
         for segment in 1..=4 {
             let mut offset = 64;
             for length in [40, 8_040, 20_000, 80, 80, 8_192] {
-                tail.push(Piece { segment, holders: 1, offset, bytes: vec![0; length].into() });
+                tail.push(Piece {
+                    segment,
+                    holders: 1,
+                    spare_bytes: 0,
+                    offset,
+                    bytes: vec![0; length].into(),
+                });
                 offset += to_u64(length) + 48;
             }
             places.extend((0..=offset).step_by(8).map(|offset| Location::new(segment, offset, 8)));
@@ -249,7 +258,13 @@ mod tests {
         let mut tail = Tail::new(16 + OVERHEAD_BYTES);
         let push = |tail: &mut Tail, offset| {
             let bytes = BytesMut::zeroed(16).freeze();
-            tail.push(Piece { segment: 1, holders: 1, offset, bytes: bytes.clone() });
+            tail.push(Piece {
+                segment: 1,
+                holders: 1,
+                spare_bytes: 0,
+                offset,
+                bytes: bytes.clone(),
+            });
             (bytes.as_ptr(), bytes)
         };
         let (oldest, held) = push(&mut tail, 64);

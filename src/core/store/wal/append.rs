@@ -421,7 +421,7 @@ impl Wal {
         let has_votes =
             tally.is_vote || layout.headers.iter().any(|header| header.bucket == ACCEPTOR_BUCKET);
         let proves = layout.after_sync.then_some(layout.first_lsn);
-        let Finished { parts, end, next_lsn } = layout.finish();
+        let Finished { parts, mut spare_bytes, end, next_lsn } = layout.finish();
         assert_eq!(end, offset + wanted, "a group takes the room that was looked for");
         if let Some(upto) = proves {
             let commit = parts.last().map_or(0, Bytes::len);
@@ -432,9 +432,10 @@ impl Wal {
         let holders = shards.count().clamp(1, self.config.shards.into());
         let (mut at, holders) = (offset, u16::try_from(holders).expect("there are few shards"));
         let pieces = parts.iter().map(|bytes| {
-            let piece = Piece { segment: number, holders, offset: at, bytes: bytes.clone() };
+            let (bytes, spare_bytes) = (bytes.clone(), std::mem::take(&mut spare_bytes));
+            let offset = at;
             at += to_u64(bytes.len());
-            piece
+            Piece { segment: number, holders, offset, bytes, spare_bytes }
         });
         let pieces = pieces.take(parts.len() - 1).collect();
         self.append.step = Step::Writing(Group {
@@ -531,6 +532,8 @@ impl Staged {
 struct Finished {
     /// Its bytes; the last part is the Commit.
     parts: Vec<Bytes>,
+    /// The unused room of their buffers.
+    spare_bytes: usize,
     /// The end offset in the segment.
     end: u64,
     /// The LSN of the next record.
@@ -541,6 +544,8 @@ struct Finished {
 struct Layout {
     parts: Vec<Bytes>,
     tail: BytesMut,
+    /// The unused room of `parts`.
+    spare_bytes: usize,
     headers: Vec<Header>,
     commit: CommitDraft,
     at: u64,
@@ -554,6 +559,7 @@ impl Layout {
         Self {
             parts: Vec::new(),
             tail: BytesMut::new(),
+            spare_bytes: 0,
             headers: Vec::with_capacity(staged.tally.records),
             commit: CommitDraft::with_room(&staged.tally),
             at,
@@ -579,11 +585,19 @@ impl Layout {
 
     fn push(&mut self, bytes: BytesMut) {
         if bytes.len() >= OWN_PART_BYTES {
-            self.parts.push(self.tail.split().freeze());
-            self.parts.push(bytes.freeze());
+            let tail = std::mem::take(&mut self.tail);
+            self.add_part(tail);
+            self.add_part(bytes);
         } else {
             // Puts of one turn are contiguous in memory, so this does not copy.
             self.tail.unsplit(bytes);
+        }
+    }
+
+    fn add_part(&mut self, bytes: BytesMut) {
+        if !bytes.is_empty() {
+            self.spare_bytes += bytes.capacity() - bytes.len();
+            self.parts.push(bytes.freeze());
         }
     }
 
@@ -608,10 +622,10 @@ impl Layout {
         self.commit.encode(&mut commit);
         let header = seal(&mut commit, self.placing(), self.seed, self.at);
         let end = self.at + u64::from(header.length);
-        self.parts.push(self.tail.freeze());
-        self.parts.retain(|part| !part.is_empty());
+        let tail = std::mem::take(&mut self.tail);
+        self.add_part(tail);
         self.parts.push(commit.freeze());
-        Finished { parts: self.parts, end, next_lsn: header.lsn + 1 }
+        Finished { parts: self.parts, spare_bytes: self.spare_bytes, end, next_lsn: header.lsn + 1 }
     }
 
     fn placing(&self) -> SealFields {

@@ -150,7 +150,10 @@ impl Wal {
         let WalBatch { mut bytes, puts, freed, answers, evicts } = batch;
         self.maintenance.capacity.is_watched = evicts;
         for WalPut { seq, group, tally } in puts {
-            let bytes = bytes.split_to(tally.bytes);
+            // The last put takes the unused room along, which the tail cache must count.
+            let is_last = tally.bytes == bytes.len();
+            let bytes =
+                if is_last { std::mem::take(&mut bytes) } else { bytes.split_to(tally.bytes) };
             self.writers.handed[writer] = seq;
             self.queue.push(writer, Put { seq, group, bytes, tally });
         }
@@ -421,6 +424,11 @@ impl Wal {
         for shard in 0..self.config.shards {
             self.events.push(Event::Note { shard: ShardId(shard), note: note.clone() });
         }
+    }
+
+    /// The memory of the tokens from which the active segment's filter will be made, in bytes.
+    pub fn token_bytes(&self) -> usize {
+        self.segments.active_tokens.capacity() * size_of::<crate::hash::Token>()
     }
 
     /// The memory of the filters and bitmaps of all segments, in bytes.

@@ -37,6 +37,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::redis::eval::{self, Stop};
 use crate::redis::{Evaluated, Value, aborted};
+use crate::shard::Charge;
 use crate::time::{Mono, Now};
 use collect::Collects;
 use explain::FollowUp;
@@ -53,6 +54,8 @@ pub struct Call {
     answer: Answer,
     /// The request of a blocking command, which is repeated while its client waits.
     repeated: Option<Box<Request>>,
+    /// The memory of that command, here and at the leaders of its keys.
+    charge: Option<Box<Charge>>,
     /// Whether CLIENT UNBLOCK has asked for an error in place of a null.
     is_interrupted: bool,
     closes: bool,
@@ -190,6 +193,7 @@ impl Call {
             work,
             answer,
             repeated: None,
+            charge: None,
             is_interrupted: false,
             closes: false,
             is_degraded: false,
@@ -282,7 +286,8 @@ impl Call {
 
     /// Makes it repeat its request for as long as the reply says that the command is blocked.
     #[must_use]
-    pub(super) fn blocking(mut self) -> Self {
+    pub(super) fn blocking(mut self, charge: Charge) -> Self {
+        self.charge = Some(Box::new(charge));
         if let Work::One(One::Asks(request)) = &mut self.work {
             request.left_ms = WRITE_TIMEOUT_MS + BLOCKED_RENEWAL_MS;
             self.repeated = Some(request.clone());

@@ -45,7 +45,7 @@ pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
         "durability": facts.config.durability,
         "uptime_seconds": uptime_ms / 1_000,
         "disk_free_bytes": facts.gauges.process().disk_free_bytes,
-        "memory": gauges(facts, "memory_"),
+        "memory": memory(facts),
         "storage": gauges(facts, "storage_"),
     });
     put(out, &replication::describe(reply, facts));
@@ -68,6 +68,18 @@ fn gauges(facts: &Facts<'_>, of: &str) -> Value {
         Some((name.strip_prefix(of)?.to_owned(), Value::from(figure)))
     });
     Value::Object(named.collect())
+}
+
+/// The memory gauges, the parts that are charged to the budget, and what is in none of them.
+fn memory(facts: &Facts<'_>) -> Value {
+    let mut memory = gauges(facts, "memory_");
+    let parts = facts.gauges.memory_parts().into_iter();
+    let parts = parts.map(|(name, bytes)| (format!("{name}_bytes"), Value::from(bytes)));
+    if let Some(memory) = memory.as_object_mut() {
+        memory.insert("parts".into(), Value::Object(parts.collect()));
+        memory.insert("unaccounted_bytes".into(), facts.gauges.unaccounted_bytes().into());
+    }
+    memory
 }
 
 /// An index that is still starting does not know its partitions, so the layout gives their number.
@@ -174,7 +186,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "torn_partitions": layout.and_then(Layout::torn_partitions),
         "redis_mode": if facts.is_standalone() { "standalone" } else { "cluster" },
         "mints": view.actor.map(|actor| actor.to_string()),
-        "memory": gauges(facts, "memory_"),
+        "memory": memory(facts),
         "storage": gauges(facts, "storage_"),
         "divergence": gauges(facts, "sync_"),
         "hints": hints(facts),

@@ -264,6 +264,11 @@ pub(super) struct OpenKeys {
 }
 
 impl OpenKeys {
+    /// The keys for which it has room.
+    pub(super) fn capacity(&self) -> usize {
+        self.tokens.capacity()
+    }
+
     /// Adds the keys of a call, and returns whether it surely shares none with an earlier one.
     #[inline]
     pub(super) fn add(&mut self, footprint: &Footprint) -> bool {

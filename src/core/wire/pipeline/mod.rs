@@ -429,6 +429,25 @@ impl Pipeline {
         self.held_bytes
     }
 
+    /// The room that it keeps for more calls, in bytes.
+    pub fn spare_bytes(&self) -> usize {
+        let numbers = self.runnable.capacity() + self.queue.capacity() + self.open_keys.capacity();
+        (self.calls.capacity() - self.calls.len()) * size_of::<Entry>() + numbers * size_of::<u64>()
+    }
+
+    /// Frees that room.
+    pub fn shrink_to_fit(&mut self) {
+        self.calls.shrink_to_fit();
+        self.runnable.shrink_to_fit();
+        self.queue.shrink_to_fit();
+        if self.calls.is_empty() {
+            // A map that has been emptied keeps a node.
+            self.runs = BTreeMap::new();
+            self.locks = LockTable::default();
+            self.open_keys = OpenKeys::default();
+        }
+    }
+
     /// The part of [`Pipeline::held_bytes`] that one call keeps for its answer.
     pub fn held_bytes_of(&self, call: u64) -> usize {
         let index = call.checked_sub(self.first).and_then(|it| usize::try_from(it).ok());

@@ -30,7 +30,9 @@ use crate::wire::diagnostics::monitor::Monitored;
 /// The scripts that a connection remembers having sent.
 const SCRIPTS_REMEMBERED: usize = 64;
 /// The memory that a watched key takes besides its name, in bytes.
-const WATCHED_KEY_BYTES: usize = 224;
+const WATCHED_KEY_BYTES: usize = 256;
+/// The same for a key of a blocked command.
+const BLOCKED_KEY_BYTES: usize = 448;
 
 /// The transaction state of one connection.
 #[derive(Debug, Default)]
@@ -276,8 +278,13 @@ impl Planner {
             return Ok(self.read(transaction, Some(Variation::WithoutValues), session));
         }
         let wait = blocking::wait_of(command, arguments).filter(|_| !transaction.keys.is_empty());
-        let call = self.run(Transaction { wait, ..transaction }, session);
-        Ok(if wait.is_some() { call.blocking() } else { call })
+        if wait.is_none() {
+            return Ok(self.run(transaction, session));
+        }
+        let bytes = transaction.keys.len() * BLOCKED_KEY_BYTES + arguments.frame.len();
+        let mut charge = Charge::default();
+        self.allowance.charge(&mut charge, bytes)?;
+        Ok(self.run(Transaction { wait, ..transaction }, session).blocking(charge))
     }
 
     pub(super) fn transaction_of(

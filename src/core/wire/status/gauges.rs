@@ -19,7 +19,7 @@ use crate::time::{ClockRange, ClusterTime, MedianClock, Now};
 use crate::wire::diagnostics::{Activity, SlowLog};
 use crate::wire::search::IndexGauges;
 use crate::wire::stats::{CommandStats, RequestCounters, Traffic};
-use crate::wire::{Condition, Conditions, Discovery, SiteTraffic, SlowLogSettings};
+use crate::wire::{Condition, Conditions, Discovery, SiteTraffic, SlowLogSettings, check};
 
 /// The gauge names, in storage order.
 const NAMES: [&str; 20] = [
@@ -86,6 +86,8 @@ pub struct Gauges {
     connections_refused: AtomicU64,
     /// The most memory that clients and stores were seen to use together, in bytes.
     memory_peak_bytes: AtomicU64,
+    /// The name and the bytes of each part of the memory that is charged to the budget.
+    memory_parts: Mutex<Vec<(&'static str, usize)>>,
     process: Mutex<Process>,
     /// How the members' clocks compare.
     clocks: Mutex<ClockReport>,
@@ -125,6 +127,8 @@ pub struct Gauges {
 pub struct Process {
     pub id: Option<u32>,
     pub resident_bytes: Option<u64>,
+    /// The part of that which no file backs.
+    pub anonymous_bytes: Option<u64>,
     /// The free space on the file system of the data directory.
     pub disk_free_bytes: Option<u64>,
     /// The CPU time in user mode and in the kernel, in milliseconds.
@@ -265,6 +269,20 @@ impl Gauges {
         }
         self.raise_memory_peak(client_bytes + store_bytes);
         self.memory_fill_percent.store(fill_percent, Ordering::Relaxed);
+    }
+
+    pub fn set_memory_parts(&self, parts: Vec<(&'static str, usize)>) {
+        *self.memory_parts.lock().unwrap_or_else(PoisonError::into_inner) = parts;
+    }
+
+    pub(in crate::wire) fn memory_parts(&self) -> Vec<(&'static str, usize)> {
+        self.memory_parts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The anonymous memory of the process that is in no part, if the system reports it.
+    pub fn unaccounted_bytes(&self) -> Option<u64> {
+        let charged = self.memory_parts().into_iter().map(|(_, bytes)| bytes).sum();
+        Some(self.process().anonymous_bytes?.saturating_sub(check::length(charged)))
     }
 
     /// Publishes this node's conditions, and returns those that held before.

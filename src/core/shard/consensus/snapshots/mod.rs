@@ -75,6 +75,10 @@ pub(super) struct Former {
 }
 
 impl Snapshots {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
     #[inline]
     pub(super) fn has(&self, partition: PartitionId) -> bool {
         !self.open.is_empty() && self.open.contains_key(&partition)

@@ -43,6 +43,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use smallvec::SmallVec;
 
+use super::charged::tree_bytes;
 use super::{Condition, Duty, Record, Table};
 use crate::api::Cause;
 use crate::bounds::Bound;
@@ -600,6 +601,16 @@ impl Partition {
             !waiting.is_empty()
         });
         settled
+    }
+
+    /// The memory of what it notes about keys for a rebuild or a later collection, in bytes.
+    pub(super) fn noted_bytes(&self) -> usize {
+        let garbage: usize = self.garbage.values().map(BTreeSet::len).sum();
+        let keys = self.unconfirmed.iter().chain(&self.revived);
+        garbage * tree_bytes::<(u64, Token)>()
+            + self.renewed.len() * tree_bytes::<Token>()
+            + keys.map(|key| tree_bytes::<Key>() + key.bytes.len()).sum::<usize>()
+            + self.retries.memory_bytes()
     }
 
     /// The actor that mints here, and the number of its last dot.

@@ -19,7 +19,7 @@ use crate::shard::protocol::Seq;
 use crate::shard::protocol::ledger::Ledger;
 use crate::shard::replica::key_snapshots::KeySnapshots;
 use crate::shard::replica::{
-    Account, Batch, Category, Duty, Group, Partition, Record, Records, StoredVote, Table,
+    Account, Batch, Category, Charge, Duty, Group, Partition, Record, Records, StoredVote, Table,
     WriteIdentity,
 };
 use crate::time::Hlc;
@@ -33,6 +33,8 @@ pub(crate) struct Partitions {
     shards: u16,
     /// The memory of the shard's tables.
     pub(crate) account: Account,
+    /// What the partitions have noted about keys, as of the last round.
+    noted: Charge,
     /// The purge schedule for all stored records.
     pub(crate) expiring: ExpirySchedule,
     pub(crate) stream: ChangeStream,
@@ -292,6 +294,8 @@ impl Partitions {
         self.dot_log_spare = budget.saturating_sub(used);
         let mut excess = used.saturating_sub(budget);
         self.iter_mut().for_each(|partition| partition.dot_log.give_back(&mut excess));
+        let noted_bytes = self.iter().map(Partition::noted_bytes).sum();
+        self.noted.set(&self.account[Category::Repair], noted_bytes);
     }
 
     /// Schedules a purge for the records whose contexts may have become redundant.

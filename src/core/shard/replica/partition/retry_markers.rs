@@ -22,6 +22,7 @@ use super::dot_log::{ReplicaMask, bit};
 use crate::causality::{Actor, Dot, PartitionClock, VersionVector};
 use crate::hash::Token;
 use crate::limits::RETRY_MARKERS_WATCHED_MAX;
+use crate::shard::replica::charged::tree_bytes;
 
 /// Anti-entropy rounds (half a second each) for which a settled marker is remembered. Other
 /// replicas keep using it, and send it with every write of its key, until their own stability
@@ -65,6 +66,10 @@ struct StabilityCheck {
 }
 
 impl RetryMarkers {
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.markers.len() * tree_bytes::<((Token, Dot), MarkerStage)>()
+    }
+
     /// Tracks the markers in the context of a stored record.
     pub(crate) fn watch(&mut self, token: Token, ctx: &VersionVector) {
         for marker in ctx.retry_markers() {

@@ -24,7 +24,7 @@ mod recovery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::serve::REPLICATED_BYTES_MAX;
@@ -36,6 +36,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Fetch, OperationId, Waiting, fetch};
 use crate::shard::protocol::{HINT_BUCKET, Message, Nack, ReplicaItem, Seq, Stamp};
+use crate::shard::replica::charged::tree_bytes;
 use crate::shard::replica::{Condition, Partitions, Record, WriteIdentity};
 use crate::time::{Hlc, Mono};
 use recovery::Recovery;
@@ -57,6 +58,8 @@ const VERSION: u8 = 1;
 const FORWARDED_IDS_MAX: usize = 16;
 /// Length of a hint key's prefix: the target node id and the bucket.
 const NAME_BYTES: usize = 20;
+/// What a name allocates besides its bytes, once it has been cloned.
+const SHARED_BYTES: usize = 32;
 /// Delay before a new hint is delivered, in milliseconds. A replica that was merely slow probably
 /// has the write by then, and treats the hint as a duplicate.
 const FIRST_DELIVERY_MS: u64 = 1_000;
@@ -82,6 +85,8 @@ pub(crate) struct Hints {
     /// Total accounted size in bytes.
     bytes: u64,
     bytes_max: u64,
+    /// The bytes of the storage keys of all hints.
+    name_bytes: usize,
     /// When to next check for deliverable hints; `None` waits for a change in reachability.
     next_check: Option<Mono>,
     /// The progress of the startup scan for stored hints.
@@ -280,7 +285,8 @@ impl Hints {
     /// The memory of the list of hints, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let count: u64 = self.held().map(|(_, held)| held.hints).sum();
-        usize::try_from(count * HINT_BYTES_MIN).unwrap_or(usize::MAX)
+        let entry_bytes = tree_bytes::<(Key, StoredHint)>() + SHARED_BYTES;
+        usize::try_from(count).unwrap_or(usize::MAX).saturating_mul(entry_bytes) + self.name_bytes
     }
 
     /// The hint statistics summed over all targets, if anything has changed since the last call.
@@ -290,9 +296,16 @@ impl Hints {
     }
 
     /// Registers a hint that was just stored or found at startup.
-    fn record_hint(&mut self, target: NodeId, name: Key, stored_hint: StoredHint) {
+    fn record_hint(&mut self, target: NodeId, mut name: Key, stored_hint: StoredHint) {
         let held = self.targets.entry(target).or_default();
-        let before = held.hints.insert(name, stored_hint).map_or(0, |before| before.bytes);
+        // A name that was read from the disk would keep its whole record in memory.
+        name.bytes = Bytes::copy_from_slice(&name.bytes);
+        let name_bytes = name.bytes.len();
+        let before = held.hints.insert(name, stored_hint).map(|it| it.bytes);
+        if before.is_none() {
+            self.name_bytes += name_bytes;
+        }
+        let before = before.unwrap_or(0);
         self.has_changed = true;
         held.bytes = held.bytes + stored_hint.bytes - before;
         self.bytes = self.bytes + stored_hint.bytes - before;
@@ -303,6 +316,7 @@ impl Hints {
         let Some(held) = self.targets.get_mut(&target) else { return };
         if let Some(stored_hint) = held.hints.remove(name) {
             self.has_changed = true;
+            self.name_bytes -= name.bytes.len();
             held.bytes -= stored_hint.bytes;
             self.bytes -= stored_hint.bytes;
         }

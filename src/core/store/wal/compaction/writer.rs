@@ -132,7 +132,13 @@ impl Output {
             let (segment, offset) = (self.segment.number, self.at);
             let bytes = self.write_group(keep, shards);
             if let Some(pieces) = &mut self.pieces {
-                pieces.push(Piece { segment, holders: shards, offset, bytes: bytes.clone() });
+                pieces.push(Piece {
+                    segment,
+                    holders: shards,
+                    offset,
+                    bytes: bytes.clone(),
+                    spare_bytes: 0,
+                });
             }
             groups.push(bytes);
         }

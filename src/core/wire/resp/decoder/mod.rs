@@ -218,6 +218,11 @@ impl Decoder {
         self.planner.transactions.queued_bytes() + size_of_val(self.marks.as_slice())
     }
 
+    /// Its own size, and the room that it keeps for arguments.
+    pub(in crate::wire) fn idle_bytes(&self) -> usize {
+        size_of::<Self>() + (self.marks.capacity() - self.marks.len()) * size_of::<Range<usize>>()
+    }
+
     /// Updates the state of the connection from an answer that is about to be encoded.
     pub(in crate::wire) fn on_answer(
         &mut self,
