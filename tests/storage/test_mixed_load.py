@@ -66,8 +66,7 @@ def work(node, commands, rounds, stop):
 
 
 def unaccounted(node):
-    used = (it for it in node.metrics().items() if it[0].startswith("peerage_memory_used_bytes"))
-    return node.memory_bytes("RssAnon") - sum(size for name, size in used if "reserved" not in name)
+    return node.metrics()["peerage_memory_unaccounted_bytes"]
 
 
 class MixedLoad(Case):
