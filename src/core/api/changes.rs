@@ -32,7 +32,7 @@ pub struct Changes {
 }
 
 /// The keys that a feed follows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct KeyFilter {
     pub(crate) bucket: BucketId,
     pub(crate) prefix: Bytes,

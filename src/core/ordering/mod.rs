@@ -4,11 +4,13 @@
 //! of iterator that is collected into a `BTreeMap`. These methods give the same order and share one
 //! sort. They are slower for long inputs, so bulk work should use the standard ones.
 
+mod prefixes;
 mod small_map;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+pub(crate) use prefixes::prefixes_of;
 pub(crate) use small_map::SmallMap;
 
 /// The longest slice that is sorted by insertion, without allocating.

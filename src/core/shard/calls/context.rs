@@ -238,8 +238,10 @@ impl Context<'_> {
 
     /// Keeps an operation that has not ended until its next response or timer.
     pub(crate) fn wait<O: Operation>(&mut self, id: OperationId, operation: Next<O>) {
-        if let Some(operation) = operation {
-            self.operations.wait(id, operation.wake(), operation);
+        let Some(operation) = operation else { return };
+        match operation.patient_client() {
+            None => self.operations.wait(id, operation.wake(), operation),
+            Some(ticket) => self.operations.wait_patiently(id, operation.wake(), operation, ticket),
         }
     }
 

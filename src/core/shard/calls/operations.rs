@@ -13,7 +13,7 @@ use std::fmt::Debug;
 
 use super::context::Context;
 use crate::causality::NodeId;
-use crate::shard::protocol::{CallId, Message, ShardId};
+use crate::shard::protocol::{CallId, Message, ShardId, Ticket};
 use crate::time::Mono;
 
 /// A request or a background job that waits for other shards.
@@ -24,6 +24,12 @@ pub(crate) trait Operation: Any + Debug + Send {
 
     /// The time of the next [`Event::Timer`].
     fn wake(&self) -> Mono;
+
+    /// The ticket of a client that may wait here for as long as it likes. There can be one for each
+    /// connection, so [`Operations::iter`] leaves these operations out.
+    fn patient_client(&self) -> Option<Ticket> {
+        None
+    }
 
     /// Handles an event. A response of the wrong type comes from a faulty peer, and is ignored.
     fn step(
@@ -100,6 +106,9 @@ const OPERATION_MASK: u64 = (1 << 40) - 1;
 pub(crate) struct Operations {
     shard: ShardId,
     running: BTreeMap<OperationId, (Mono, Box<dyn AnyOperation>)>,
+    /// Those that have a [patient client](Operation::patient_client), and the same by its ticket.
+    patient: BTreeMap<OperationId, (Mono, Box<dyn AnyOperation>, Ticket)>,
+    tickets: BTreeSet<(Ticket, OperationId)>,
     timers: BTreeSet<(Mono, OperationId)>,
     next: u64,
 }
@@ -138,7 +147,14 @@ impl OperationId {
 impl Operations {
     /// An empty table whose operation numbers begin after the random `start`.
     pub(crate) fn new(shard: ShardId, start: u64) -> Self {
-        Self { shard, running: BTreeMap::new(), timers: BTreeSet::new(), next: start }
+        Self {
+            shard,
+            running: BTreeMap::new(),
+            patient: BTreeMap::new(),
+            tickets: BTreeSet::new(),
+            timers: BTreeSet::new(),
+            next: start,
+        }
     }
 
     /// The id that was allocated last.
@@ -166,11 +182,32 @@ impl Operations {
         self.timers.insert((wake, id));
     }
 
+    /// The same for an operation that has a patient client.
+    pub(crate) fn wait_patiently(
+        &mut self,
+        id: OperationId,
+        wake: Mono,
+        operation: Box<dyn AnyOperation>,
+        ticket: Ticket,
+    ) {
+        let replaced = self.patient.insert(id, (wake, operation, ticket));
+        assert!(replaced.is_none(), "an operation waits once");
+        self.tickets.insert((ticket, id));
+        self.timers.insert((wake, id));
+    }
+
     /// Removes an operation so that it can handle an event.
     pub(crate) fn take(&mut self, id: OperationId) -> Option<Box<dyn AnyOperation>> {
-        let (wake, operation) = self.running.remove(&id)?;
+        let (wake, operation) = self.running.remove(&id).or_else(|| self.take_patient(id))?;
         self.timers.remove(&(wake, id));
         Some(operation)
+    }
+
+    #[inline(never)]
+    fn take_patient(&mut self, id: OperationId) -> Option<(Mono, Box<dyn AnyOperation>)> {
+        let (wake, operation, ticket) = self.patient.remove(&id)?;
+        self.tickets.remove(&(ticket, id));
+        Some((wake, operation))
     }
 
     /// Removes an operation whose timer is due.
@@ -185,7 +222,9 @@ impl Operations {
 
     /// Whether the operation that made this call is still waiting.
     pub(crate) fn has_caller(&self, call: CallId) -> bool {
-        call.shard() == self.shard && self.running.contains_key(&OperationId::of_call(call).0)
+        let (id, _) = OperationId::of_call(call);
+        call.shard() == self.shard
+            && (self.running.contains_key(&id) || self.patient.contains_key(&id))
     }
 
     /// When the next timer is due.
@@ -195,31 +234,38 @@ impl Operations {
 
     /// The ids of all operations, oldest first.
     pub(crate) fn ids(&self) -> Vec<OperationId> {
-        self.running.keys().copied().collect()
+        let mut ids: Vec<_> = self.running.keys().chain(self.patient.keys()).copied().collect();
+        ids.sort_unstable();
+        ids
     }
 
-    /// The waiting operations of one type.
+    /// The waiting operations of one type, without those of patient clients.
     pub(crate) fn iter<O: Operation>(&self) -> impl Iterator<Item = &O> {
         self.running.values().filter_map(|(_, operation)| <dyn Any>::downcast_ref(&**operation))
     }
 
-    /// Removes an operation, if it is waiting and of this type.
+    /// The operations of one type that have a patient client.
+    pub(crate) fn iter_patient<O: Operation>(&self) -> impl Iterator<Item = &O> {
+        self.patient.values().filter_map(|(_, operation, _)| <dyn Any>::downcast_ref(&**operation))
+    }
+
+    /// Removes an operation, if it is waiting and of this type, and has no patient client.
     pub(crate) fn take_as<O: Operation>(&mut self, id: OperationId) -> Next<O> {
         <dyn Any>::downcast_ref::<O>(&*self.running.get(&id)?.1)?;
         <Box<dyn Any>>::downcast(self.take(id)?).ok()
     }
 
-    /// Changes some of the operations of one type, and sets their timers again.
+    /// Changes the operations of one type whose patient clients have these tickets, and sets their
+    /// timers again.
     pub(crate) fn update<O: Operation>(
         &mut self,
-        is_chosen: impl Fn(&O) -> bool,
+        tickets: &BTreeSet<Ticket>,
         change: impl Fn(&mut O),
     ) {
-        for (&id, (wake, operation)) in &mut self.running {
-            let operation = <dyn Any>::downcast_mut::<O>(&mut **operation);
-            let Some(operation) = operation.filter(|operation| is_chosen(operation)) else {
-                continue;
-            };
+        let all = |&ticket| (ticket, OperationId(0))..=(ticket, OperationId(OPERATION_MASK));
+        for &(_, id) in tickets.iter().flat_map(|ticket| self.tickets.range(all(ticket))) {
+            let (wake, operation, _) = self.patient.get_mut(&id).expect("it is listed");
+            let Some(operation) = <dyn Any>::downcast_mut::<O>(&mut **operation) else { continue };
             change(operation);
             self.timers.remove(&(*wake, id));
             *wake = operation.wake();
@@ -229,6 +275,6 @@ impl Operations {
 
     /// Number of operations in flight.
     pub(crate) fn len(&self) -> usize {
-        self.running.len()
+        self.running.len() + self.patient.len()
     }
 }

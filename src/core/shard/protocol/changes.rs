@@ -1,5 +1,7 @@
 //! The messages of the change feed.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +34,17 @@ pub(crate) enum Envelope {
     Woken { call: CallId },
     /// A backup waits for the events that the sender's clock lacks.
     Repair(PartitionId, PartitionClock),
+    /// From a request to another of its shard that has waited for its polls.
+    #[serde(skip)]
+    Shared { call: CallId, answer: Option<Arc<SharedAnswer>> },
+}
+
+/// All the changes between a frontier and that of a round.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct SharedAnswer {
+    pub(crate) items: Vec<(Key, Option<Read>)>,
+    /// Up to when the new positions are settled at least.
+    pub(crate) settled_ms: u64,
 }
 
 /// Asks for the changes of some partitions.
@@ -81,7 +94,10 @@ pub(crate) struct FeedProgress {
 impl ChangesMessage {
     /// The call that this message answers, if the message is for a coordinator.
     pub(crate) fn answered_call(&self) -> Option<CallId> {
-        let (Envelope::Answer { call, .. } | Envelope::Woken { call }) = self.0 else {
+        let (Envelope::Answer { call, .. }
+        | Envelope::Woken { call }
+        | Envelope::Shared { call, .. }) = self.0
+        else {
             return None;
         };
         Some(call)
@@ -92,7 +108,9 @@ impl ChangesMessage {
             Envelope::Poll(poll) | Envelope::Part(_, poll) => {
                 Route::Partition(poll.partitions.first().map_or(PartitionId(0), |(id, ..)| *id))
             }
-            Envelope::Answer { call, .. } | Envelope::Woken { call } => Route::Shard(call.shard()),
+            Envelope::Answer { call, .. }
+            | Envelope::Woken { call }
+            | Envelope::Shared { call, .. } => Route::Shard(call.shard()),
             Envelope::Repair(id, _) => Route::Partition(*id),
             Envelope::Watch(shard, _) | Envelope::Watched(shard, ..) | Envelope::Wake(shard, _) => {
                 Route::Shard(*shard)

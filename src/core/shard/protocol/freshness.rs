@@ -1,12 +1,12 @@
 //! The messages by which a search or a change feed learns which writes it must reflect.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
 use super::changes::Bookmark;
+use super::partition_set::PartitionSet;
+use super::votes::Required;
 use super::{CallId, Message, Route, ShardId};
 use crate::api::Consistency;
 use crate::causality::{NodeId, PartitionClock};
@@ -82,7 +82,7 @@ pub(crate) struct Report {
     pub(crate) since: Option<Version>,
     pub(crate) clocks: Vec<(PartitionId, PartitionClock)>,
     /// The partitions for which the shard counts towards a quorum.
-    pub(crate) served: Vec<PartitionId>,
+    pub(crate) served: PartitionSet,
     pub(crate) journal: Option<JournalEnd>,
 }
 
@@ -92,50 +92,6 @@ pub(crate) struct JournalEnd {
     pub(crate) bookmark: Bookmark,
     /// The offset after the last change that no clock shows.
     pub(crate) dotless: u64,
-}
-
-/// The result of a round, by partition number.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Required(pub(crate) Vec<Votes>);
-
-/// What the replicas of one partition have reported.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Votes {
-    /// In the order of their arrival.
-    pub(crate) all: SmallVec<[Vote; 3]>,
-    /// How many of the first ones make the quorum; `None` while there is none.
-    pub(crate) quorum: Option<usize>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Vote {
-    pub(crate) node: NodeId,
-    pub(crate) clock: Arc<PartitionClock>,
-    pub(crate) journal: Option<Arc<JournalEnd>>,
-}
-
-impl Votes {
-    /// The events that a replica must have to answer; `None` if no quorum has reported.
-    pub(crate) fn wanted(&self) -> Option<Cow<'_, PartitionClock>> {
-        let mut clocks = self.all[..self.quorum?].iter().map(|vote| &*vote.clock);
-        let mut wanted = clocks.next().map_or_else(Cow::default, Cow::Borrowed);
-        for clock in clocks {
-            if *wanted != *clock {
-                wanted.to_mut().join(clock);
-            }
-        }
-        Some(wanted)
-    }
-
-    pub(crate) fn of(&self, node: NodeId) -> Option<&Vote> {
-        self.all.iter().find(|vote| vote.node == node)
-    }
-}
-
-impl Required {
-    pub(crate) fn votes(&self, id: PartitionId) -> &Votes {
-        &self.0[usize::from(id.0)]
-    }
 }
 
 impl FreshnessMessage {

@@ -16,6 +16,7 @@ pub(crate) mod listing;
 pub mod message;
 pub(crate) mod owners;
 pub(crate) mod packer;
+pub(crate) mod partition_set;
 pub(crate) mod relay;
 pub(crate) mod ring;
 mod scripts;
@@ -24,6 +25,7 @@ pub(crate) mod stamp;
 pub(crate) mod steps;
 pub(crate) mod survey;
 pub(crate) mod tracking;
+pub(crate) mod votes;
 
 pub(crate) use self::ring::{Cursor, Requests, RequestsPage, RingMessage};
 pub(crate) use crate::seq::Seq;

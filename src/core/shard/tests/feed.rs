@@ -1,4 +1,5 @@
-//! The positions that a replica gives to the change feed, and the repair that a backup asks for.
+//! The positions that a replica gives to the change feed, the work that a change causes, and the
+//! repair that a backup asks for.
 
 use bytes::Bytes;
 
@@ -7,12 +8,14 @@ use super::writes::requests::with_id;
 use crate::api::changes::KeyFilter;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{
-    Attempt, Command, Consistency, CutQuestion, CutStep, Expiry, Op, Request, WriteContext,
+    Attempt, Changes, Command, Consistency, CutQuestion, CutStep, Expiry, Op, Reply, Request,
+    WriteContext,
 };
 use crate::bounds::{self, Bound};
 use crate::hash::{BucketId, Key, PartitionId};
+use crate::shard::features::freshness::VISITS;
 use crate::shard::protocol::changes::{Envelope, Poll, Position, Start};
-use crate::shard::protocol::{CallId, Input, Message, Output};
+use crate::shard::protocol::{CallId, Input, Message, Output, Ticket};
 use crate::time::Now;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
@@ -45,6 +48,54 @@ fn replicas_at_barrier(world: &mut World, step: CutStep) -> usize {
     world.call(0, Request::new(Op::Conditional(Box::new(command))));
     world.run_until(world.now.mono.plus_ms(20));
     clocks(world).iter().filter(|clock| barrier.iter().all(|it| clock.includes(it))).count()
+}
+
+/// Asks for the changes after the reply to a ticket, or begins a feed.
+fn follow(world: &mut World, node: usize, after: Option<Ticket>) -> Ticket {
+    let cursor = after.map(|ticket| {
+        let Reply::Changes(batch) = &world.replies[&ticket] else { panic!("the feed failed") };
+        assert!(batch.is_caught_up);
+        Bytes::from(batch.cursor.clone())
+    });
+    let filter = KeyFilter { bucket: BucketId(0), prefix: Bytes::from("k"), allowed: Vec::new() };
+    let wait_ms = if after.is_some() { 1_000 } else { 0 };
+    let changes = Changes { filter, cursor, snapshot: false, limit: 9, wait_ms };
+    let request = Request::new(Op::Conditional(Box::new(Command::Changes(Box::new(changes)))));
+    world.ask(node, 0, request)
+}
+
+/// How often three nodes look at a partition to tell their consumers of one change. It is the
+/// median, because anti-entropy touches every partition now and then.
+fn visits_for_a_change(partitions: u16, consumers: usize) -> usize {
+    let mut world = World::new(1, 3, 1, 3, partitions, FAULTS);
+    let mut tickets: Vec<_> = (0..consumers).map(|it| follow(&mut world, it % 3, None)).collect();
+    world.run_until(world.now.mono.plus_ms(100));
+    let mut visits = [0; 9].map(|_| {
+        VISITS.set(0);
+        for (index, ticket) in tickets.iter_mut().enumerate() {
+            *ticket = follow(&mut world, index % 3, Some(*ticket));
+        }
+        world.run_until(world.now.mono.plus_ms(100));
+        let key = Key::plain("k");
+        world.call(0, put(&key, world.now.unix_ms.to_string(), WriteContext::Known));
+        world.run_until(world.now.mono.plus_ms(60));
+        for ticket in &tickets {
+            let reply = &world.replies[ticket];
+            assert!(matches!(reply, Reply::Changes(it) if it.items.len() == 1), "{reply:?}");
+        }
+        VISITS.get()
+    });
+    visits.sort_unstable();
+    visits[4]
+}
+
+#[test]
+fn the_work_for_a_change_grows_neither_with_the_ring_nor_with_the_consumers() {
+    let (small, large) = (visits_for_a_change(64, 3), visits_for_a_change(1_024, 3));
+    // A round applies the rule of the quorum once for each 64 partitions.
+    assert!(large - small < (1_024 - 64) / 2, "{small} visits, and {large} on a large ring");
+    let crowded = visits_for_a_change(1_024, 63);
+    assert!(crowded < large + 60, "{large} visits, and {crowded} with 60 more consumers");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId};
 
 /// How many replicas a request asks for, whatever the size of the replica set.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Demand {
     pub(crate) level: Consistency,
     /// The request's `r` or `w`, which overrides the level.

@@ -37,6 +37,13 @@ pub(super) struct Decoder {
     refused: Option<Fault>,
 }
 
+/// The offset of the first newline. A cursor makes a long line, and `contains` reads whole words.
+fn line_end(bytes: &[u8]) -> Option<usize> {
+    const BLOCK: usize = 128;
+    let start = BLOCK * bytes.chunks(BLOCK).position(|block| block.contains(&b'\n'))?;
+    Some(start + bytes.get(start..)?.iter().position(|&byte| byte == b'\n')?)
+}
+
 impl Decoder {
     pub(super) fn new(value_bytes_max: usize) -> Self {
         let line_bytes_max =
@@ -72,7 +79,7 @@ impl Decoder {
             UNAUTHENTICATED_BYTES_MAX
         };
         let fresh = buffer.get(self.searched..).unwrap_or_default();
-        let Some(offset) = fresh.iter().position(|&byte| byte == b'\n') else {
+        let Some(offset) = line_end(fresh) else {
             self.searched = buffer.len();
             if self.skipping || buffer.len() > line_bytes_max {
                 self.skipping = true;

@@ -36,7 +36,7 @@ fn compact(line: &Bytes, raw: &str) -> Bytes {
 pub(super) fn is_deeper(text: &str, depth_max: usize) -> bool {
     // Most requests have too few brackets to be that deep, and counting them is much faster than
     // finding out which are inside strings.
-    let brackets = text.bytes().filter(|byte| matches!(byte, b'{' | b'[')).count();
+    let brackets = text.matches('{').count() + text.matches('[').count();
     brackets > depth_max && depth(text) > depth_max
 }
 

@@ -5,6 +5,8 @@
 //! preferably the one that answered last, and then the others for as long as they decline or stay
 //! silent. If the round finds no event, the request sleeps until a replica wakes it, and starts
 //! another. It keeps nothing after its reply.
+//!
+//! Of the requests that come from the same frontier in a round, only one polls (`sharing`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,7 +18,9 @@ use super::cursor::{Cursor, Header, feed_tag};
 use super::frontier::Frontier;
 use super::journal::Journal;
 use super::lane::Lane;
+use super::listeners::Listeners;
 use super::share;
+use super::sharing::PollKey;
 use super::summary::Summary;
 use crate::api::changes::ChangeBatch;
 use crate::api::deadline::Deadline;
@@ -32,10 +36,11 @@ use crate::shard::calls::{
 };
 use crate::shard::features::freshness;
 use crate::shard::protocol::changes::{
-    Envelope, FeedProgress, Poll, Position, Prefix, Refusal, Start,
+    Envelope, FeedProgress, Poll, Position, Prefix, Refusal, SharedAnswer, Start,
 };
-use crate::shard::protocol::freshness::{Envelope as Freshness, Question, Required};
-use crate::shard::protocol::{Message, Origin, Seq, Ticket, unavailable};
+use crate::shard::protocol::freshness::{Envelope as Freshness, Question};
+use crate::shard::protocol::votes::Required;
+use crate::shard::protocol::{CallId, Message, Origin, Seq, Ticket, unavailable};
 use crate::shard::view::Quorum;
 use crate::time::Mono;
 
@@ -87,12 +92,16 @@ enum Stage {
     Sleeping(Mono),
     /// Waits to learn which writes the round must reflect.
     Asking,
+    /// Waits for the polls of another request that leads to this frontier, until the time.
+    Sharing(Arc<Required>, Arc<Frontier>, Mono),
     Polling(Polls),
 }
 
 #[derive(Debug)]
 struct Polls {
     required: Arc<Required>,
+    /// Under which other requests may wait for these polls.
+    key: Option<PollKey>,
     /// When to ask others in place of silent replicas.
     next_ask: Mono,
     patient_until: Mono,
@@ -108,8 +117,13 @@ impl Operation for ChangesOp {
         match &self.stage {
             Stage::Sleeping(until) => self.waits_until.min(*until),
             Stage::Asking => self.deadline().at(),
+            Stage::Sharing(.., until) => *until,
             Stage::Polling(polls) => self.deadline().wake(polls.retry_at).min(polls.next_ask),
         }
+    }
+
+    fn patient_client(&self) -> Option<Ticket> {
+        Some(self.ticket)
     }
 
     fn step(
@@ -123,11 +137,15 @@ impl Operation for ChangesOp {
         match event {
             Event::Answer(by, Message::Changes(message)) => match message.0 {
                 Envelope::Answer { outcomes, .. } if is_current(by) => self.on_answer(by, outcomes),
+                Envelope::Shared { answer, .. } if is_current(by) => {
+                    return self.on_shared(cx, journal, answer.as_deref());
+                }
                 Envelope::Woken { .. } => {
                     sometimes!("a waiting change feed was woken");
                     self.look_again();
                 }
                 Envelope::Answer { .. }
+                | Envelope::Shared { .. }
                 | Envelope::Poll(_)
                 | Envelope::Part(..)
                 | Envelope::Watch(..)
@@ -137,7 +155,7 @@ impl Operation for ChangesOp {
             },
             Event::Answer(by, Message::Freshness(message)) if is_current(by) => {
                 if let (Freshness::Known(_, required), Stage::Asking) = (message.0, &self.stage) {
-                    self.begin_polls(cx, journal, required);
+                    self.on_required(cx, journal, required);
                 }
             }
             // A replica that is cut off pushes nothing.
@@ -214,8 +232,8 @@ impl ChangesOp {
         if self.has_moved {
             return Ok(());
         }
-        let known = journal.listeners.frontiers.encoded_as(first, positions);
-        if let Some(frontier) = known.filter(|it| it.partitions() == self.partitions) {
+        if let Some(frontier) = journal.listeners.frontiers.encoded_as(&self.partitions, positions)
+        {
             self.shared = Some((frontier, header.settled_ms));
         } else {
             let positions = Cursor::decode(bytes, self.cluster, filter)?.positions.into_iter();
@@ -260,17 +278,20 @@ impl ChangesOp {
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>, journal: &mut Journal) -> Next<Self> {
         let now = cx.now.mono;
         match self.stage {
-            Stage::Sleeping(_) | Stage::Asking if now < self.wake() => Some(self),
+            Stage::Sleeping(_) | Stage::Asking | Stage::Sharing(..) if now < self.wake() => {
+                Some(self)
+            }
             Stage::Sleeping(_) => {
                 (self.stage, self.is_woken, self.began) = (Stage::Asking, false, now);
                 self.round = self.round.wrapping_add(1);
                 let is_new = self.lanes.values().any(|lane| lane.position.is_none());
                 journal.listeners.on_round(cx, is_new);
-                let call = cx.operations.call(self.id, usize::from(self.round) << 1);
+                let call = self.call(cx);
                 freshness::want(cx, call, self.question, u64::from(self.timeout_ms / 2));
                 Some(self)
             }
             Stage::Asking => self.reply(cx, journal, Reply::Fault(Fault::TimedOut)),
+            Stage::Sharing(..) => self.on_shared(cx, journal, None),
             Stage::Polling(_) => {
                 let is_open = !self.deadline().has_passed(now) && self.ask(cx);
                 if is_open { Some(self) } else { self.end_round(cx, journal) }
@@ -278,17 +299,69 @@ impl ChangesOp {
         }
     }
 
+    fn call(&self, cx: &Context<'_>) -> CallId {
+        cx.operations.call(self.id, usize::from(self.round) << 1)
+    }
+
+    /// Begins the polls of the round, unless another request has begun the same.
+    fn on_required(&mut self, cx: &Context<'_>, journal: &mut Journal, required: Arc<Required>) {
+        let Listeners { frontiers, polls, .. } = &mut journal.listeners;
+        let (new, round) = frontiers.of(cx.view, &required, self.partitions.clone());
+        let old = self.shared.as_ref().filter(|_| self.lanes.is_empty() && self.stalled_ms == 0);
+        let key =
+            old.filter(|(old, _)| !Arc::ptr_eq(old, &new)).map(|(old, at_least_ms)| PollKey {
+                round,
+                frontier: old.number,
+                settled_ms: old.settled_ms().max(*at_least_ms),
+                limit: self.request.limit,
+                filter: self.request.filter.clone(),
+            });
+        if key.as_ref().is_some_and(|key| polls.join(key.clone(), self.call(cx))) {
+            let wait_ms = self.deadline().left_ms(cx.now.mono) / 2;
+            self.stage = Stage::Sharing(required, new, cx.now.mono.plus_ms(wait_ms.into()));
+        } else {
+            self.begin_polls(cx, required, new, key);
+        }
+    }
+
+    /// Ends the round with the answer to another request's polls, or polls if there is none.
+    fn on_shared(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        journal: &mut Journal,
+        answer: Option<&SharedAnswer>,
+    ) -> Next<Self> {
+        let Stage::Sharing(required, new, _) = &self.stage else { return Some(self) };
+        let (required, new) = (Arc::clone(required), Arc::clone(new));
+        let Some(SharedAnswer { items, settled_ms }) = answer else {
+            self.begin_polls(cx, required, new, None);
+            return self.advance(cx, journal);
+        };
+        self.shared = Some((new, *settled_ms));
+        if items.is_empty() && cx.now.mono < self.waits_until {
+            self.await_round(cx, true);
+            return Some(self);
+        }
+        let (items, cursor) = (items.clone(), self.cursor(cx.now.unix_ms));
+        let batch = ChangeBatch { resets: Vec::new(), items, cursor, is_caught_up: true };
+        self.reply(cx, journal, Reply::Changes(Box::new(batch)))
+    }
+
     /// Moves to the frontier of the round, and gives a lane to each partition that cannot.
-    fn begin_polls(&mut self, cx: &Context<'_>, journal: &mut Journal, required: Arc<Required>) {
-        let new = journal.listeners.frontiers.of(cx.view, &required, self.partitions.clone());
+    fn begin_polls(
+        &mut self,
+        cx: &Context<'_>,
+        required: Arc<Required>,
+        new: Arc<Frontier>,
+        key: Option<PollKey>,
+    ) {
         let mut settled_ms = u64::MAX;
         if let Some((old, at_least_ms)) = self.shared.take() {
             settled_ms = at_least_ms;
-            for number in self.partitions.clone().take_while(|_| !Arc::ptr_eq(&old, &new)) {
-                let is_left = old.position(number).is_some_and(|it| !new.follows(number, it));
-                if is_left && !self.lanes.contains_key(&number) {
-                    self.lanes.insert(number, Lane::at(settled(&old, number, at_least_ms)));
-                }
+            let changed = (!Arc::ptr_eq(&old, &new)).then(|| new.changed_since(&old));
+            for PartitionId(number) in changed.unwrap_or_default().iter() {
+                let lane = || Lane::at(settled(&old, number, at_least_ms));
+                self.lanes.entry(number).or_insert_with(lane);
             }
         }
         self.shared = Some((new, settled_ms));
@@ -297,7 +370,7 @@ impl ChangesOp {
         let (next_ask, patient_until) = (cx.now.mono, cx.now.mono.plus_ms(STALE_MS));
         let (retry_at, pause_ms) = (None, PAUSE_MS_MIN);
         self.stage =
-            Stage::Polling(Polls { required, next_ask, patient_until, retry_at, pause_ms });
+            Stage::Polling(Polls { required, key, next_ask, patient_until, retry_at, pause_ms });
     }
 
     /// Drops the lanes that have reached the frontier.
@@ -387,14 +460,14 @@ impl ChangesOp {
         let (mut batch, has_more) = if is_placed { self.collect(cx) } else { Default::default() };
         let has_news = has_more || !batch.items.is_empty() || !batch.resets.is_empty();
         self.join_frontier();
+        if let Stage::Polling(Polls { key: Some(key), .. }) = &self.stage {
+            let is_whole = is_complete && !has_more && batch.resets.is_empty();
+            let reached = self.shared.as_ref().filter(|_| is_whole && self.lanes.is_empty());
+            let answer = |&(_, settled_ms)| SharedAnswer { items: batch.items.clone(), settled_ms };
+            journal.listeners.polls.finish(cx, key, || reached.map(answer));
+        }
         if !has_news && cx.now.mono < self.waits_until {
-            let until = match (self.is_woken, is_complete) {
-                (true, _) => next_period(self.began),
-                (false, false) => self.began.plus_ms(REPLICA_TIMEOUT_MS),
-                (false, true) => self.waits_until,
-            };
-            self.stage = Stage::Sleeping(until.max(cx.now.mono.plus_ms(1)));
-            self.lanes.values_mut().for_each(|lane| *lane = Lane::at(lane.position.take()));
+            self.await_round(cx, is_complete);
             return Some(self);
         }
         if let Some(fault) = fault.filter(|_| !has_news) {
@@ -404,6 +477,16 @@ impl ChangesOp {
         batch.cursor = self.cursor(if batch.is_caught_up { cx.now.unix_ms } else { 0 });
         // No durability dependency: every shard, this one too, answers only with what is durable.
         self.reply(cx, journal, Reply::Changes(Box::new(batch)))
+    }
+
+    fn await_round(&mut self, cx: &Context<'_>, is_complete: bool) {
+        let until = match (self.is_woken, is_complete) {
+            (true, _) => next_period(self.began),
+            (false, false) => self.began.plus_ms(REPLICA_TIMEOUT_MS),
+            (false, true) => self.waits_until,
+        };
+        self.stage = Stage::Sleeping(until.max(cx.now.mono.plus_ms(1)));
+        self.lanes.values_mut().for_each(|lane| *lane = Lane::at(lane.position.take()));
     }
 
     fn reply(&self, cx: &mut Context<'_>, journal: &mut Journal, reply: Reply) -> Next<Self> {
@@ -416,7 +499,7 @@ impl ChangesOp {
         let Stage::Polling(Polls { required, .. }) = &self.stage else { return None };
         let (&number, _) = self.lanes.iter().find(|(_, lane)| lane.progress.is_none())?;
         let id = PartitionId(number);
-        if required.votes(id).quorum.is_some() {
+        if required.met.contains(id) {
             return Some(unavailable(
                 1,
                 0,
@@ -508,7 +591,7 @@ fn next_period(after: Mono) -> Mono {
 
 /// A position of a frontier that is settled at least up to a time.
 fn settled(frontier: &Frontier, number: u16, at_least_ms: u64) -> Option<Position> {
-    let mut position = frontier.position(number)?.clone();
+    let mut position = frontier.position(number)?;
     position.bookmark.settled_ms = position.bookmark.settled_ms.max(at_least_ms);
     Some(position)
 }
@@ -540,6 +623,5 @@ fn slot_ranges(numbers: &BTreeSet<u16>, partitions: u16) -> Vec<(u16, u16)> {
 
 /// Makes the requests with these tickets reply after their next round.
 pub(crate) fn end_waits(operations: &mut Operations, tickets: &BTreeSet<Ticket>) {
-    let is_listed = |operation: &ChangesOp| tickets.contains(&operation.ticket);
-    operations.update(is_listed, |operation| operation.waits_until = operation.began);
+    operations.update(tickets, |operation: &mut ChangesOp| operation.waits_until = operation.began);
 }

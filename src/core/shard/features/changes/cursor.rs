@@ -11,6 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
+
 use crate::api::Fault;
 use crate::api::changes::KeyFilter;
 use crate::causality::{Actor, Dot, NodeTag, PartitionClock};
@@ -81,7 +83,11 @@ impl Cursor {
         let Self { first, ref positions, feed, caught_up_ms, stalled_ms } = *self;
         let count = positions.len();
         let header = Header { first, count, feed, caught_up_ms, stalled_ms, settled_ms: 0 };
-        header.encode(&encode_positions(positions), cluster, filter)
+        let mut writer = Writer::default();
+        for position in positions {
+            writer.position(position);
+        }
+        header.encode(&writer.out, cluster, filter)
     }
 
     pub(super) fn decode(
@@ -137,9 +143,15 @@ impl Header {
     }
 }
 
-pub(super) fn encode_positions<'a>(positions: impl IntoIterator<Item = &'a Position>) -> Vec<u8> {
+/// Encodes positions that have only a clock and a bookmark.
+pub(super) fn encode_clocks<'a>(
+    places: impl Iterator<Item = (&'a PartitionClock, Bookmark)>,
+) -> Vec<u8> {
     let mut writer = Writer::default();
-    positions.into_iter().for_each(|position| writer.position(position));
+    for (clock, bookmark) in places {
+        writer.bookmark(bookmark, 0);
+        writer.clock(clock);
+    }
     writer.out
 }
 
@@ -175,7 +187,7 @@ fn digest(cluster: ClusterId, filter: &KeyFilter, body: &[u8]) -> [u8; DIGEST_BY
 #[derive(Default)]
 struct Writer {
     out: Vec<u8>,
-    lists: BTreeMap<Vec<Column>, u64>,
+    lists: BTreeMap<SmallVec<[Column; 6]>, u64>,
     actors: BTreeMap<Actor, u64>,
     bookmarks: BTreeMap<Bookmark, u64>,
 }
@@ -183,18 +195,22 @@ struct Writer {
 impl Writer {
     fn position(&mut self, position: &Position) {
         let Position { reported, seen, bookmark, scan } = position;
-        let (number, is_new) = number_of(&mut self.bookmarks, *bookmark);
-        self.put(&[number << 2 | u64::from(seen.is_some()) << 1 | u64::from(scan.is_some())]);
-        if is_new {
-            let Bookmark { node, journal, offset, settled_ms } = *bookmark;
-            self.put(&[node.0.into(), journal, offset, settled_ms]);
-        }
+        self.bookmark(*bookmark, u64::from(seen.is_some()) << 1 | u64::from(scan.is_some()));
         self.clock(reported);
         if let Some(seen) = seen {
             self.clock(seen);
         }
         if let Some(token) = scan {
             self.put(&[token.0]);
+        }
+    }
+
+    fn bookmark(&mut self, bookmark: Bookmark, flags: u64) {
+        let (number, is_new) = number_of(&mut self.bookmarks, bookmark);
+        self.put(&[number << 2 | flags]);
+        if is_new {
+            let Bookmark { node, journal, offset, settled_ms } = bookmark;
+            self.put(&[node.0.into(), journal, offset, settled_ms]);
         }
     }
 

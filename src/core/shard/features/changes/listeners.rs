@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::frontier::Frontiers;
+use super::sharing::SharedPolls;
 use super::watchers::RENEWAL_MS;
 use crate::shard::calls::Context;
 use crate::shard::protocol::changes::{Envelope, Prefix};
@@ -29,6 +30,7 @@ pub(crate) struct Listeners {
     renew_at: Option<Mono>,
     last_round: Mono,
     pub(super) frontiers: Frontiers,
+    pub(super) polls: SharedPolls,
 }
 
 impl Listeners {
@@ -82,7 +84,7 @@ impl Listeners {
         let is_recent = |time: Mono| now < time.plus_ms(KEPT_MS);
         self.prefixes.retain(|_, (calls, ended)| !calls.is_empty() || is_recent(*ended));
         if self.prefixes.is_empty() && !is_recent(self.last_round) {
-            self.frontiers = Frontiers::default();
+            self.frontiers.clear();
         } else {
             watch(cx, &self.prefixes.keys().cloned().collect::<Vec<_>>());
             self.renew_at = Some(now.plus_ms(RENEWAL_MS));

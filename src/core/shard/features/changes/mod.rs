@@ -11,6 +11,7 @@
 //! | `frontier` | the position that the consumers of a shard share once they have caught up |
 //! | `listeners` | the waiting requests of a shard, by their prefixes |
 //! | `lane` | which replica a request asks about one partition |
+//! | `sharing` | one set of polls for the requests that would send the same |
 //! | `coordinator` | asks about the partitions that have changed, and waits |
 //!
 //! Invariants. A position's clock holds only events whose keys the consumer was sent. A replica
@@ -32,6 +33,7 @@ mod journal;
 mod lane;
 mod listeners;
 mod replica;
+mod sharing;
 mod summary;
 mod watchers;
 
@@ -86,7 +88,8 @@ pub(crate) fn on_message(
         Envelope::Part(..)
         | Envelope::Watched(..)
         | Envelope::Answer { .. }
-        | Envelope::Woken { .. } => {}
+        | Envelope::Woken { .. }
+        | Envelope::Shared { .. } => {}
     }
 }
 

@@ -5,13 +5,13 @@
 //! the new entries of the journal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
 
 use super::journal::Entries;
 use crate::causality::NodeId;
 use crate::hash::BucketId;
+use crate::ordering::prefixes_of;
 use crate::shard::protocol::ShardId;
 use crate::shard::protocol::changes::Prefix;
 use crate::time::Mono;
@@ -109,7 +109,7 @@ impl Watchers {
         }
         for (bucket, name) in entries.since(offset).map(|(_, change)| change.name()) {
             let all = self.buckets.get(&bucket).into_iter();
-            changed.extend(all.flat_map(|all| prefixes_of(all, name)).map(|it| (bucket, it)));
+            changed.extend(all.flat_map(|all| prefixes_of(all, name)).map(|it| (bucket, it.0)));
         }
         for (bucket, prefix) in changed {
             self.next_push = now.plus_ms(PACE_MS);
@@ -134,41 +134,5 @@ impl Watchers {
             });
             !all.is_empty()
         });
-    }
-}
-
-/// The watched prefixes of a name. Each step shortens the name to what it shares with the nearest
-/// prefix before it, so unrelated prefixes cost nothing.
-fn prefixes_of<'a>(all: &'a Prefixes, name: &[u8]) -> impl Iterator<Item = &'a Bytes> {
-    let mut rest = Some(name);
-    std::iter::from_fn(move || {
-        loop {
-            let name = rest?;
-            let (prefix, _) = all.range::<[u8], _>((Unbounded, Included(name))).next_back()?;
-            let shared = prefix.iter().zip(name).take_while(|(one, other)| one == other).count();
-            if shared == prefix.len() {
-                rest = shared.checked_sub(1).map(|length| &name[..length]);
-                return Some(prefix);
-            }
-            rest = Some(&name[..shared]);
-        }
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn exactly_the_prefixes_of_a_name_are_found() {
-        let words = ["", "a", "aa", "aab", "ab", "abb", "b", "ba", "bab"];
-        for chosen in 0..1_u32 << words.len() {
-            let prefixes = (0..).zip(words).filter(|(bit, _)| chosen >> bit & 1 == 1);
-            let all: Prefixes = prefixes.map(|(_, word)| (word.into(), Vec::new())).collect();
-            for name in words.map(str::as_bytes) {
-                let expected = all.keys().rev().filter(|prefix| name.starts_with(prefix));
-                assert!(prefixes_of(&all, name).eq(expected), "{all:?}");
-            }
-        }
     }
 }

@@ -9,17 +9,20 @@
 //!
 //! The requests of a shard share their rounds (`rounds`), and a report holds only the clocks that
 //! have changed since the one before (`reports`). So an idle round costs one small message to and
-//! from each shard.
+//! from each shard. Neither side looks at each partition: the replica knows which ones it has
+//! touched, and the coordinator counts votes by sets (`tally`).
 
 mod reports;
 mod rounds;
+mod tally;
 
 use crate::api::Request;
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::shard::calls::Context;
 use crate::shard::features::Journal;
-use crate::shard::protocol::freshness::{Envelope, FreshnessMessage, Question, Required, Want};
+use crate::shard::protocol::freshness::{Envelope, FreshnessMessage, Question, Want};
+use crate::shard::protocol::votes::Required;
 use crate::shard::protocol::{CallId, Seq, ShardId};
 use crate::shard::replication::AntiEntropy;
 use crate::shard::replication::read::must_settle;
@@ -29,6 +32,17 @@ pub(crate) use rounds::Rounds;
 
 /// The most partitions whose repair one request asks for at a time.
 const HASTENED_MAX: usize = 64;
+
+#[cfg(test)]
+thread_local! {
+    /// How often this thread has looked at a single partition for a round or a frontier.
+    pub(crate) static VISITS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
+pub(super) fn count_visit() {
+    #[cfg(test)]
+    VISITS.set(VISITS.get() + 1);
+}
 
 /// The question of a request about a bucket.
 pub(crate) fn question(request: &Request, bucket: BucketId, follows: bool) -> Question {

@@ -5,10 +5,9 @@
 //! report: it counts the keys of each such partition as a quorum read would, and discards the
 //! count.
 
-use std::collections::BTreeSet;
-
 use rand::RngExt;
 
+use super::count_visit;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
@@ -16,6 +15,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::features::{Journal, changes};
 use crate::shard::protocol::freshness::{Ask, Envelope, Report, Version};
+use crate::shard::protocol::partition_set::PartitionSet;
 use crate::shard::protocol::{Message, Seq};
 use crate::shard::replica::{Duty, Keys, Partition};
 use crate::shard::replication::holds;
@@ -28,10 +28,18 @@ const SETTLING_MS: u64 = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Reporter {
     version: Version,
-    /// For each partition, what identifies its clock, and the report that first had that clock.
-    marks: Vec<Option<((Seq, u64), u64)>>,
+    /// For each partition, what identifies its clock.
+    identities: Vec<Option<(Seq, u64)>>,
+    /// For each partition, the report that first had its clock; 0 if the shard does not own it.
+    changed_in: Vec<u64>,
+    /// The partitions that may serve reads.
+    served: PartitionSet,
+    /// The partitions with an open vote or a lock, in any bucket.
+    contended: PartitionSet,
+    /// The newest put that the clocks reflect.
+    newest: Seq,
     /// The requests whose wait has ended, each with the partitions that are still unsettled.
-    settled: Vec<(NodeId, Ask, BTreeSet<PartitionId>)>,
+    settled: Vec<(NodeId, Ask, PartitionSet)>,
 }
 
 /// A report that waits for votes and locks.
@@ -39,7 +47,7 @@ pub(crate) struct Reporter {
 struct SettleOp {
     asker: NodeId,
     ask: Ask,
-    unsettled: BTreeSet<PartitionId>,
+    unsettled: PartitionSet,
     until: Mono,
 }
 
@@ -67,14 +75,18 @@ impl Reporter {
                 || holds::delays_read(owned, Keys::Of(bucket))
         };
         let settles = ask.settles && !planted(Bug::FreshnessIgnoresVotes);
-        let unsettled = cx.partitions.iter().take_while(|_| settles).filter(is_unsettled);
-        let unsettled: BTreeSet<PartitionId> = unsettled.map(Partition::id).collect();
+        self.refresh(cx);
+        let contended = self.contended.iter().filter_map(|id| cx.partitions.owned(id));
+        let mut unsettled = PartitionSet::default();
+        for owned in contended.take_while(|_| settles).filter(is_unsettled) {
+            unsettled.insert(owned.id());
+        }
         if unsettled.is_empty() {
             return self.report(cx, journal, asker, &ask, &unsettled);
         }
         sometimes!("a report of clocks waited for a vote or a lock");
         let id = cx.operations.open();
-        for &partition in &unsettled {
+        for partition in unsettled.iter() {
             let call = cx.operations.call(id, partition.0.into());
             let count = Message::Count { call, partition, bucket };
             cx.send_local(Seq(0), Message::Settled(Box::new(count)));
@@ -83,42 +95,69 @@ impl Reporter {
         cx.wait(id, Some(Box::new(SettleOp { asker, ask, unsettled, until })));
     }
 
+    /// Looks at the partitions that may have changed.
+    fn refresh(&mut self, cx: &mut Context<'_>) {
+        for id in cx.partitions.take_touched().iter() {
+            count_visit();
+            let (index, owned) = (usize::from(id.0), cx.partitions.owned(id));
+            if self.identities.len() <= index {
+                self.identities.resize(index + 1, None);
+                self.changed_in.resize(index + 1, 0);
+            }
+            let identity = owned.map(identity);
+            if std::mem::replace(&mut self.identities[index], identity) != identity {
+                self.changed_in[index] = owned.map_or(0, |_| self.version.number + 1);
+            }
+            self.served.set(id, owned.is_some_and(|owned| owned.may(Duty::ServeReads)));
+            self.contended.set(id, owned.is_some_and(is_contended));
+            self.newest = self.newest.max(owned.map_or(Seq(0), Partition::newest));
+        }
+        debug_assert!(cx.partitions.iter().all(|owned| self.knows(owned)), "it was not touched");
+    }
+
+    fn knows(&self, owned: &Partition) -> bool {
+        self.identities[usize::from(owned.id().0)] == Some(identity(owned))
+            && self.served.contains(owned.id()) == owned.may(Duty::ServeReads)
+            && self.contended.contains(owned.id()) == is_contended(owned)
+    }
+
     fn report(
         &mut self,
         cx: &mut Context<'_>,
         journal: &Journal,
         to: NodeId,
         &Ask { asker, question, round, ref known, .. }: &Ask,
-        unsettled: &BTreeSet<PartitionId>,
+        unsettled: &PartitionSet,
     ) {
-        let Some(layout) = cx.view.layout() else { return };
+        self.refresh(cx);
         if self.version.number == 0 {
             self.version.start = cx.random.random();
         }
         self.version.number += 1;
-        self.marks.resize(layout.partitions.into(), None);
         let (shard, version) = (cx.id.0, self.version);
         let since = known.get(usize::from(shard)).copied().flatten();
         let since = since.filter(|since| since.start == version.start);
-        let (mut clocks, mut served, mut depends_on) = (Vec::new(), Vec::new(), Seq(0));
+        let last = since.map_or(0, |since| since.number);
+        let changed = (0..).zip(&self.changed_in).filter(|(_, changed_in)| **changed_in > last);
+        let changed = changed.filter_map(|(number, _)| cx.partitions.owned(PartitionId(number)));
+        let clocks = changed.map(|owned| (owned.id(), owned.clock().clone())).collect();
         let used = cx.view.partitions_of(question.bucket);
-        for owned in cx.partitions.iter() {
-            let (id, identity) = (owned.id(), (owned.newest(), owned.clock().events()));
-            let mark = &mut self.marks[usize::from(id.0)];
-            mark.take_if(|(known, _)| *known != identity);
-            let (_, changed_in) = *mark.get_or_insert((identity, version.number));
-            if since.is_none_or(|since| changed_in > since.number) {
-                clocks.push((id, owned.clock().clone()));
-            }
-            let is_served = owned.may(Duty::ServeReads) && !unsettled.contains(&id);
-            served.extend((is_served && used.contains(&id.0.into())).then_some(id));
-            depends_on = depends_on.max(owned.newest());
-        }
+        let used = PartitionSet::of_range(used.start as usize..used.end as usize);
+        let served = self.served.intersection(&used).difference(unsettled);
         let journal = changes::journal_end(cx, journal).filter(|_| question.follows);
         let report =
             Report { asker, question, round, shard, version, since, clocks, served, journal };
-        cx.send(depends_on, to, Envelope::Report(report).into());
+        cx.send(self.newest, to, Envelope::Report(report).into());
     }
+}
+
+/// What changes whenever the clock of a partition does.
+fn identity(owned: &Partition) -> (Seq, u64) {
+    (owned.newest(), owned.clock().events())
+}
+
+fn is_contended(owned: &Partition) -> bool {
+    owned.doubt.concerns(owned, None) || !owned.locks.is_empty()
 }
 
 impl Operation for SettleOp {
@@ -138,7 +177,7 @@ impl Operation for SettleOp {
             && let Ok(number) = u16::try_from(by.request_index)
             && cx.view.is_me(by.from)
         {
-            self.unsettled.remove(&PartitionId(number));
+            self.unsettled.set(PartitionId(number), false);
         }
         if !self.unsettled.is_empty() && cx.now.mono < self.until {
             return Some(self);

@@ -8,15 +8,14 @@ use std::sync::Arc;
 
 use rand::RngExt;
 
-use super::{demand, is_waived, quorum};
-use crate::causality::{NodeId, PartitionClock};
+use super::tally::{Plan, Tally};
+use super::{demand, quorum};
+use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Patience};
-use crate::shard::protocol::freshness::{
-    Ask, Envelope, Question, Report, Required, Version, Vote, Votes, Want,
-};
+use crate::shard::protocol::freshness::{Ask, Envelope, Question, Report, Version, Want};
+use crate::shard::protocol::votes::SharedClocks;
 use crate::shard::protocol::{CallId, Seq};
 use crate::shard::replication::read::must_settle;
 use crate::shard::view::ShardView;
@@ -27,11 +26,15 @@ const KEPT_MS: u64 = 60_000;
 /// How long a round of the feed waits for further replicas once it has its quorums, in
 /// milliseconds. The report of a consumer's own replica spares it a poll.
 const GRACE_MS: u64 = 5;
+/// The plans that are kept for later rounds.
+const PLANS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {
     groups: Vec<Group>,
     mirrors: BTreeMap<NodeId, Mirror>,
+    /// The newest first.
+    plans: Vec<Arc<Plan>>,
     kept_until: Option<Mono>,
     /// The number of the last round. It begins at random, so no report to an earlier process fits.
     last: u64,
@@ -50,12 +53,8 @@ struct Group {
 #[derive(Debug)]
 struct Round {
     number: u64,
-    callers: Vec<(Mono, CallId)>,
-    required: Required,
-    /// The partitions that lack a quorum, and can have one.
-    open: usize,
-    /// The votes that reachable replicas have yet to send.
-    awaited: usize,
+    callers: BTreeSet<(Mono, CallId)>,
+    tally: Tally,
     ends_at: Option<Mono>,
 }
 
@@ -64,8 +63,7 @@ struct Round {
 struct Mirror {
     /// By shard.
     versions: Vec<Option<Version>>,
-    /// By partition.
-    clocks: Vec<Option<Arc<PartitionClock>>>,
+    clocks: SharedClocks,
 }
 
 impl Rounds {
@@ -82,6 +80,7 @@ impl Rounds {
         let now = cx.now.mono;
         if self.kept_until.take_if(|until| *until <= now).is_some() {
             self.mirrors.clear();
+            self.plans.clear();
         }
         for mut group in std::mem::take(&mut self.groups) {
             group.end_rounds(cx);
@@ -96,6 +95,7 @@ impl Rounds {
     /// Begins every round again, because other replicas may be needed now.
     pub(crate) fn on_view(&mut self, view: &ShardView) {
         self.mirrors.retain(|&node, _| view.reaches(node));
+        self.plans.clear();
         for Group { queued, running, .. } in &mut self.groups {
             queued.extend(running.drain(..).flat_map(|round| round.callers));
         }
@@ -117,16 +117,10 @@ impl Rounds {
         if report.round > self.last || !mirror.apply(&mut report) {
             return;
         }
-        let Report { question, round: asked_in, served, journal, .. } = report;
+        let question = report.question;
         let Some(group) = self.groups.iter_mut().find(|it| it.question == question) else { return };
-        let journal = journal.map(Arc::new);
-        for round in group.running.iter_mut().filter(|round| round.number <= asked_in) {
-            for &id in &served {
-                if let Some(Some(clock)) = mirror.clocks.get(usize::from(id.0)) {
-                    let (clock, journal) = (Arc::clone(clock), journal.clone());
-                    round.add(cx.view, question, id, Vote { node: from, clock, journal });
-                }
-            }
+        for round in group.running.iter_mut().filter(|round| round.number <= report.round) {
+            round.tally.add(cx.view, from, &report, &mirror.clocks);
         }
         group.end_rounds(cx);
         self.groups.retain(|group| !group.is_empty());
@@ -141,13 +135,14 @@ impl Rounds {
             self.last = cx.random.random::<u64>() >> 1;
         }
         self.last += 1;
-        let (mut round, nodes) = Round::new(cx.view, question, layout.partitions, self.last);
-        round.callers = std::mem::take(&mut group.queued);
-        group.running.push(round);
+        let plan = self.plan(cx.view, question, layout.partitions);
+        let (nodes, mut callers) = (plan.nodes(), BTreeSet::new());
+        callers.extend(group.queued.drain(..));
+        let tally = Tally::new(plan);
+        group.running.push(Round { number: self.last, callers, tally, ends_at: None });
         let settles = must_settle(demand(question), quorum(cx.view, question, PartitionId(0)));
         for &node in &nodes {
             let mirror = self.mirrors.entry(node).or_default();
-            mirror.clocks.resize(layout.partitions.into(), None);
             let (asker, round, known) = (cx.id, self.last, mirror.versions.clone());
             cx.send(
                 Seq(0),
@@ -155,8 +150,17 @@ impl Rounds {
                 Envelope::Ask(Ask { asker, question, round, settles, known }).into(),
             );
         }
-        group.overdue_at = Patience::AllOf(&Vec::from_iter(nodes)).ends(cx);
+        group.overdue_at = Patience::AllOf(&nodes).ends(cx);
         self.kept_until = Some(cx.now.mono.plus_ms(KEPT_MS));
+    }
+
+    fn plan(&mut self, view: &ShardView, question: Question, partitions: u16) -> Arc<Plan> {
+        if let Some(plan) = self.plans.iter().find(|plan| plan.fits(view, question)) {
+            return Arc::clone(plan);
+        }
+        self.plans.truncate(PLANS_MAX - 1);
+        self.plans.insert(0, Arc::new(Plan::new(view, question, partitions)));
+        Arc::clone(&self.plans[0])
     }
 }
 
@@ -166,7 +170,7 @@ impl Group {
     }
 
     fn deadlines(&self) -> impl Iterator<Item = Mono> {
-        let callers = self.running.iter().filter_map(|round| round.callers.iter().min());
+        let callers = self.running.iter().filter_map(|round| round.callers.first());
         let graces = self.running.iter().filter_map(|round| round.ends_at);
         callers.map(|(until, _)| *until).chain(graces).chain([self.overdue_at])
     }
@@ -175,19 +179,21 @@ impl Group {
     fn end_rounds(&mut self, cx: &mut Context<'_>) {
         let (now, follows) = (cx.now.mono, self.question.follows);
         self.running.retain_mut(|round| {
-            if round.open == 0 {
-                let is_worth_more = follows && round.awaited > 0;
+            if round.tally.open == 0 {
+                let is_worth_more = follows && round.tally.awaited > 0;
                 let ends_at = if is_worth_more { now.plus_ms(GRACE_MS) } else { now };
                 round.ends_at = Some(round.ends_at.map_or(ends_at, |it| it.min(ends_at)));
             }
             let has_ended = round.ends_at.is_some_and(|at| at <= now);
-            let ended = round.callers.extract_if(.., |(until, _)| has_ended || *until <= now);
-            let ended: Vec<_> = ended.collect();
+            let mut ended = Vec::new();
+            while round.callers.first().is_some_and(|(until, _)| has_ended || *until <= now) {
+                ended.extend(round.callers.pop_first());
+            }
             if !ended.is_empty() {
                 let required = Arc::new(if round.callers.is_empty() {
-                    std::mem::take(&mut round.required)
+                    std::mem::take(&mut round.tally.required)
                 } else {
-                    round.required.clone()
+                    round.tally.required.clone()
                 });
                 for (_, call) in ended {
                     cx.send_local(Seq(0), Envelope::Known(call, Arc::clone(&required)).into());
@@ -195,48 +201,6 @@ impl Group {
             }
             !round.callers.is_empty()
         });
-    }
-}
-
-impl Round {
-    /// A round without votes, and the nodes that it asks.
-    fn new(
-        view: &ShardView,
-        question: Question,
-        partitions: u16,
-        number: u64,
-    ) -> (Self, BTreeSet<NodeId>) {
-        let (used, mut nodes) = (view.partitions_of(question.bucket), BTreeSet::new());
-        let is_waived = is_waived(view, question) || planted(Bug::FreshnessWithoutQuorum);
-        let (mut open, mut awaited) = (0, 0);
-        let votes = (0..partitions).map(PartitionId).map(|id| {
-            let is_used = used.contains(&id.0.into());
-            if is_used {
-                let quorum = quorum(view, question, id);
-                for node in quorum.members().filter(|&node| view.reaches(node)) {
-                    nodes.insert(node);
-                    awaited += 1;
-                }
-                open += usize::from(!is_waived && quorum.is_reachable(view));
-            }
-            Votes { quorum: (is_waived || !is_used).then_some(0), ..Votes::default() }
-        });
-        let required = Required(votes.collect());
-        (Self { number, callers: Vec::new(), required, open, awaited, ends_at: None }, nodes)
-    }
-
-    fn add(&mut self, view: &ShardView, question: Question, id: PartitionId, vote: Vote) {
-        let Some(votes) = self.required.0.get_mut(usize::from(id.0)) else { return };
-        let quorum = quorum(view, question, id);
-        if votes.of(vote.node).is_some() || quorum.members().all(|node| node != vote.node) {
-            return;
-        }
-        votes.all.push(vote);
-        self.awaited = self.awaited.saturating_sub(1);
-        if votes.quorum.is_none() && quorum.is_met(|node| votes.of(node).is_some()) {
-            votes.quorum = Some(votes.all.len());
-            self.open = self.open.saturating_sub(1);
-        }
     }
 }
 
@@ -265,9 +229,7 @@ impl Mirror {
         }
         self.versions[shard] = Some(report.version);
         for (id, clock) in report.clocks.drain(..) {
-            if let Some(own) = self.clocks.get_mut(usize::from(id.0)) {
-                *own = Some(Arc::new(clock));
-            }
+            self.clocks.set(id, clock);
         }
         true
     }

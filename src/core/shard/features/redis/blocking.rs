@@ -58,6 +58,10 @@ impl Operation for BlockingOp {
         self.waits_until.unwrap_or(Mono(u64::MAX))
     }
 
+    fn patient_client(&self) -> Option<Ticket> {
+        if let Origin::Client(ticket) = self.origin { Some(ticket) } else { None }
+    }
+
     fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ForwardReply { .. }) if by.request_index == WAKE_UP => {
@@ -205,16 +209,13 @@ impl BlockingOp {
 
 /// Counts the clients that have found nothing, and have not been woken since.
 pub(crate) fn sleeping_clients(operations: &Operations) -> usize {
-    operations.iter::<BlockingOp>().filter(|operation| operation.waits_until.is_some()).count()
+    let all = operations.iter::<BlockingOp>().chain(operations.iter_patient());
+    all.filter(|operation| operation.waits_until.is_some()).count()
 }
 
 /// Ends the waits of the requests with these tickets, as a wake-up would.
 pub(crate) fn end_waits(operations: &mut Operations, tickets: &BTreeSet<Ticket>) {
-    let is_listed = |operation: &BlockingOp| {
-        let origin = operation.origin;
-        matches!(origin, Origin::Client(ticket) if tickets.contains(&ticket))
-    };
-    operations.update(is_listed, |operation| {
+    operations.update(tickets, |operation: &mut BlockingOp| {
         operation.is_woken = true;
         operation.waits_until = operation.waits_until.map(|_| operation.began.0);
     });

@@ -36,6 +36,8 @@ use crate::shard::calls::Context;
 use crate::shard::protocol::Origin;
 use crate::shard::protocol::consensus::{Body, Envelope};
 use crate::shard::replica::{Account, Category};
+#[cfg(test)]
+pub(crate) use blocking::BlockingOp;
 pub(crate) use blocking::{end_waits, sleeping_clients};
 pub(crate) use broadcast::BroadcastOp;
 use scripts::Scripts;

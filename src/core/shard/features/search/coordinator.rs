@@ -41,8 +41,9 @@ use crate::shard::calls::{
 };
 use crate::shard::features::admin::buckets::DefineOp;
 use crate::shard::features::freshness;
-use crate::shard::protocol::freshness::{Envelope as Freshness, Question, Required};
+use crate::shard::protocol::freshness::{Envelope as Freshness, Question};
 use crate::shard::protocol::search::Envelope;
+use crate::shard::protocol::votes::Required;
 use crate::shard::protocol::{Message, Origin, Seq, Ticket, byte, overloaded};
 use crate::shard::replication::convergent::chunks::reading;
 use crate::shard::replication::read;
@@ -399,13 +400,13 @@ impl SearchOp {
 
     fn on_clocks(&mut self, view: &ShardView, required: &Required) -> Result<(), Fault> {
         let SearchPhase::Clocks(question) = self.phase else { return Ok(()) };
-        let mut unknown = self.cover.ids().filter(|&id| required.votes(id).quorum.is_none());
+        let mut unknown = self.cover.ids().filter(|&id| !required.met.contains(id));
         if let Some(first) = unknown.next().filter(|_| !self.search.allow_partial) {
             let (reasons, answered, needed) =
                 freshness::shortfall(view, question, (required, first));
             return Err(incomplete(1 + unknown.count(), &reasons, byte(answered), byte(needed)));
         }
-        self.cover.ids().for_each(|id| self.cover.require_votes(id, required.votes(id)));
+        self.cover.ids().for_each(|id| self.cover.require_votes(id, &required.votes(id)));
         self.scatter(self.first_task());
         Ok(())
     }

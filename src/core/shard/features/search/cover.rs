@@ -17,7 +17,7 @@ use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
 use crate::search::protocol::{Clocks, Refusal};
 use crate::shard::calls::{Context, Responder, Work, order};
-use crate::shard::protocol::freshness::Votes;
+use crate::shard::protocol::votes::Votes;
 use crate::shard::view::{Demand, Quorum, ShardView};
 use crate::time::Mono;
 
@@ -136,12 +136,12 @@ impl Cover {
     }
 
     /// Requires the writes that a quorum has reported, after all calls of [`Cover::require`].
-    pub(super) fn require_votes(&mut self, id: PartitionId, votes: &Votes) {
+    pub(super) fn require_votes(&mut self, id: PartitionId, votes: &Votes<'_>) {
         let Some(wanted) = votes.wanted() else { return self.leave_out(id) };
         let progress = self.progress(id);
         progress.wanted.join(&wanted);
         let holders = votes.all.iter().filter(|vote| vote.clock.includes(&progress.wanted));
-        progress.holders = holders.map(|vote| vote.node).collect();
+        progress.holders = holders.map(|vote| vote.node()).collect();
     }
 
     pub(super) fn leave_out(&mut self, id: PartitionId) {

@@ -17,6 +17,7 @@ use crate::hash::{PartitionId, Token};
 use crate::prefetch;
 use crate::shard::protocol::Seq;
 use crate::shard::protocol::ledger::Ledger;
+use crate::shard::protocol::partition_set::PartitionSet;
 use crate::shard::replica::key_snapshots::KeySnapshots;
 use crate::shard::replica::{
     Account, Batch, Category, Charge, Duty, Group, Partition, Record, Records, StoredVote, Table,
@@ -63,6 +64,10 @@ pub(crate) struct Partitions {
     pub(crate) is_settling: bool,
     /// Whether anything was put since the flag was last taken.
     has_changed: bool,
+    /// The partitions that have come, gone or been borrowed mutably since they were last taken.
+    touched: PartitionSet,
+    /// The ids in `by_index`.
+    all: PartitionSet,
     /// The newest put of records.
     pub(crate) newest: Seq,
     /// No stored value has a later timestamp.
@@ -120,7 +125,9 @@ impl Partitions {
     #[inline]
     pub(crate) fn owned_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
         let index = self.index(id);
-        self.by_index.get_mut(index)?.as_mut().filter(|owned| owned.id() == id)
+        let owned = self.by_index.get_mut(index)?.as_mut().filter(|owned| owned.id() == id)?;
+        self.touched.insert(id);
+        Some(owned)
     }
 
     /// Takes over a partition.
@@ -131,6 +138,8 @@ impl Partitions {
         }
         self.stream.pending.push(Changed::Owned(partition.id(), partition.clock().clone()));
         self.chunked.new_partitions.push(partition.id());
+        self.touched.insert(partition.id());
+        self.all.insert(partition.id());
         let before = self.by_index[index].replace(partition);
         assert!(before.is_none(), "a partition is taken over once");
     }
@@ -138,10 +147,11 @@ impl Partitions {
     /// Gives up a partition.
     pub(crate) fn disown(&mut self, id: PartitionId) -> Option<Partition> {
         let index = self.index(id);
-        self.by_index
-            .get_mut(index)?
-            .take()
-            .inspect(|owned| self.open_intents -= owned.locks.stored())
+        let owned = self.by_index.get_mut(index)?.take()?;
+        self.open_intents -= owned.locks.stored();
+        self.touched.insert(owned.id());
+        self.all.set(owned.id(), false);
+        Some(owned)
     }
 
     /// Makes the locks of a partition those of its stored ledger.
@@ -160,11 +170,12 @@ impl Partitions {
 
     /// Mints under `actor` from now on, in every partition.
     pub(crate) fn open(&mut self, actor: Option<Actor>) {
-        self.by_index.iter_mut().flatten().for_each(|partition| partition.open(actor));
+        self.iter_mut().for_each(|partition| partition.open(actor));
     }
 
     /// Iterates mutably over the owned partitions.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
+        self.touched.add(&self.all);
         self.by_index.iter_mut().flatten()
     }
 
@@ -300,6 +311,7 @@ impl Partitions {
 
     /// Schedules a purge for the records whose contexts may have become redundant.
     pub(crate) fn schedule_garbage(&mut self) {
+        self.touched.add(&self.all);
         for partition in self.by_index.iter_mut().flatten() {
             if partition.retries.needs_barrier() {
                 self.awaiting_barrier.push(partition.id());
@@ -332,6 +344,11 @@ impl Partitions {
     /// Whether anything was put since the last call.
     pub(crate) fn take_changed(&mut self) -> bool {
         mem::take(&mut self.has_changed)
+    }
+
+    /// The partitions whose state may have changed in any way since the last call.
+    pub(crate) fn take_touched(&mut self) -> PartitionSet {
+        mem::take(&mut self.touched)
     }
 
     /// The partition at an [index](Self::index).
