@@ -5,6 +5,7 @@ use super::redis::{cluster, pass, request, run_of, say, value};
 use crate::api::transaction::Wait;
 use crate::api::{Consistency, Reply, Request, Rerun, Transaction};
 use crate::redis::Value;
+use crate::shard::features::redis::BlockingOp;
 use crate::shard::protocol::Ticket;
 
 /// Blocks a client on an empty list.
@@ -29,6 +30,23 @@ fn send(world: &mut World, line: &str) -> Ticket {
     let ticket = world.ask(0, 0, request(run_of(line)));
     pass(world, 5);
     ticket
+}
+
+#[test]
+fn pipelined_pushes_wake_no_more_clients_than_they_can_serve() {
+    let mut world = cluster(3, 1, 1);
+    say(&mut world, 0, "LPOP jobs");
+    let pop = Transaction { wait: Some(Wait::default()), ..run_of("BLPOP jobs 0") };
+    let clients: Vec<_> = (0..90).map(|it| world.ask(it % 3, 0, request(pop.clone()))).collect();
+    pass(&mut world, 200);
+    let shard = &world.nodes[0].units[0].shard;
+    assert_eq!(shard.sleeping_clients(), 30);
+    assert_eq!(shard.shared.operations.iter::<BlockingOp>().count(), 0, "no scan passes them");
+    for _ in 0..10 {
+        world.ask(0, 0, request(run_of("RPUSH jobs a")));
+    }
+    pass(&mut world, 15);
+    assert_eq!(clients.iter().filter(|it| world.replies.contains_key(it)).count(), 10);
 }
 
 #[test]

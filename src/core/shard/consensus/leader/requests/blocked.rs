@@ -1,8 +1,9 @@
 //! The clients that wait for a key of the partition, as BLPOP and XREAD do.
 //!
-//! A write wakes every reader of a stream, one consumer of each of its groups, and as many of the
-//! others as there are elements, those that have waited longest first. A woken client sends its
-//! command again. It may have gone, so if no write follows soon, more are woken.
+//! A write wakes every reader of a stream, and one consumer of each of its groups. It wakes one of
+//! the others for each element that is new or that no woken client is coming for, those that have
+//! waited longest first. A woken client sends its command again. It may have gone, so if no write
+//! follows soon, more are woken.
 //!
 //! The commands arrive in any order, so woken clients keep a place in line. A command is held back
 //! while a client that has waited longer for one of its keys is in line, and then runs behind it.
@@ -55,13 +56,29 @@ struct Sleeper {
     takes: Option<Takes>,
 }
 
-/// The clients that were woken or are held back, each with the time when it loses its place.
-#[derive(Debug, Default)]
-struct Line {
-    ends: BTreeMap<Turn, (Mono, Option<Takes>)>,
+/// Clients that each take a part `T` of a key, with the times when they lose their places.
+#[derive(Debug)]
+struct Line<T> {
+    ends: BTreeMap<Turn, (Mono, Option<T>)>,
     by_end: BTreeSet<(Mono, Turn)>,
     /// How many of the clients take each part of a key.
-    takers: BTreeMap<(Token, Takes), usize>,
+    takers: BTreeMap<(Token, T), usize>,
+}
+
+/// Keys whose elements have not been taken.
+#[derive(Debug, Default)]
+struct Unclaimed {
+    keys: BTreeMap<(Token, Role), Reminder>,
+    by_due: BTreeSet<(Mono, (Token, Role))>,
+}
+
+/// When to wake more clients for a key, and how many.
+#[derive(Clone, Copy, Debug)]
+struct Reminder {
+    due: Mono,
+    count: usize,
+    /// What the last write has left.
+    elements: usize,
 }
 
 #[derive(Debug, Default)]
@@ -69,9 +86,11 @@ pub(crate) struct BlockedClients {
     /// How much longer a woken client may take because it is in another site, in milliseconds.
     pub(crate) round_trip_ms: u64,
     registrations: BTreeMap<Place, Sleeper>,
-    line: Line,
-    /// Keys whose elements have not been taken: when to wake more clients, and how many.
-    unclaimed: BTreeMap<(Token, Role), (Mono, usize)>,
+    /// The clients that were woken or are held back, if their order matters.
+    line: Line<Takes>,
+    /// The takers that were woken and have yet to run.
+    coming: Line<()>,
+    unclaimed: Unclaimed,
     next_sweep: Mono,
     /// The wake-ups that are still to be sent.
     woken: Vec<(NodeId, CallId)>,
@@ -89,7 +108,8 @@ impl BlockedClients {
     pub(crate) fn is_idle(&self) -> bool {
         self.is_empty()
             && self.woken.is_empty()
-            && self.unclaimed.is_empty()
+            && self.unclaimed.keys.is_empty()
+            && self.coming.ends.is_empty()
             && self.line.ends.is_empty()
     }
 
@@ -99,9 +119,7 @@ impl BlockedClients {
         let until = now.plus_ms(registration.lease_ms.into());
         let sleeper = Sleeper { call, until, is_ordered, takes };
         for &token in &registration.tokens {
-            if let Some(group) = registration.group {
-                self.unclaimed.remove(&(token, Role::Consumer(group)));
-            }
+            self.unclaimed.remove((token, Role::of(registration)));
             if self.registrations.len() < BLOCKED_KEYS_MAX {
                 self.registrations.insert((token, Role::of(registration), since, node), sleeper);
             }
@@ -116,6 +134,16 @@ impl BlockedClients {
             if self.line.ends.contains_key(&turn) {
                 self.line.set(turn, Some((deadline, registration.takes)));
             }
+            if self.coming.ends.contains_key(&turn) {
+                self.coming.set(turn, Some((deadline, Some(()))));
+            }
+        }
+    }
+
+    /// The command of a client of `node` is about to run.
+    pub(super) fn on_run(&mut self, node: NodeId, registration: &Registration) {
+        for &token in &registration.tokens {
+            self.coming.set((token, registration.since, node), None);
         }
     }
 
@@ -184,9 +212,8 @@ impl BlockedClients {
 
     /// Takes the clients whose time is up out of the line.
     pub(super) fn end_turns(&mut self, now: Mono) {
-        while let Some(&(_, turn)) = self.line.by_end.first().filter(|(end, _)| *end <= now) {
-            self.line.set(turn, None);
-        }
+        self.line.end_turns(now);
+        self.coming.end_turns(now);
     }
 
     /// Handles a write that leaves a key with `elements` elements for clients to take.
@@ -198,10 +225,16 @@ impl BlockedClients {
         let mut role = Role::Reader;
         while let Some(group) = self.group_after(token, role) {
             // A consumer's read is a write too, which wakes the next consumer for the rest.
-            self.wake_for((token, group), 1, now);
+            self.wake_for((token, group), 1, ESCALATION, 0, now);
             role = group;
         }
-        self.wake_for((token, Role::Taker), elements, now);
+        let to = (token, Role::Taker);
+        let before = self.unclaimed.remove(to).map_or(0, |reminder| reminder.elements);
+        if elements > 0 {
+            let coming = self.coming.takers.get(&(token, ())).copied().unwrap_or(0);
+            let count = elements.saturating_sub(before.min(coming));
+            self.wake_for(to, count, ESCALATION, elements, now);
+        }
     }
 
     fn group_after(&self, token: Token, role: Role) -> Option<Role> {
@@ -217,9 +250,9 @@ impl BlockedClients {
 
     /// Does what is due, and returns the clients to wake.
     pub(super) fn advance(&mut self, now: Mono) -> Vec<(NodeId, CallId)> {
-        let due: Vec<_> = self.unclaimed.extract_if(.., |_, (at, _)| *at <= now).collect();
-        for (to, (_, count)) in due {
-            self.wake_for(to, count, now);
+        while let Some(&(_, to)) = self.unclaimed.by_due.first().filter(|(due, _)| *due <= now) {
+            let Reminder { count, elements, .. } = self.unclaimed.keys[&to];
+            self.wake_for(to, count, count.saturating_mul(ESCALATION), elements, now);
         }
         self.just_woken.clear();
         if now >= self.next_sweep {
@@ -235,16 +268,26 @@ impl BlockedClients {
             return None;
         }
         let sweep = (!self.is_empty()).then_some(self.next_sweep);
-        let turn_end = self.line.by_end.first().map(|(end, _)| *end);
-        self.unclaimed.values().map(|(at, _)| *at).chain(sweep).chain(turn_end).min()
+        let turn_ends = [self.line.by_end.first(), self.coming.by_end.first()];
+        let turn_ends = turn_ends.into_iter().flatten().map(|(end, _)| *end);
+        let reminder = self.unclaimed.by_due.first().map(|(due, _)| *due);
+        turn_ends.chain(sweep).chain(reminder).min()
     }
 
-    fn wake_for(&mut self, (token, role): (Token, Role), count: usize, now: Mono) {
-        if count > 0 && self.wake(token, role, count, now) == count {
+    /// Wakes `count` clients, and plans to wake `next` more unless there are too few.
+    fn wake_for(
+        &mut self,
+        to: (Token, Role),
+        count: usize,
+        next: usize,
+        elements: usize,
+        now: Mono,
+    ) {
+        self.unclaimed.remove(to);
+        if self.wake(to.0, to.1, count, now) == count {
             let due = now.plus_ms(RESPONSE_MS + self.round_trip_ms);
-            self.unclaimed.insert((token, role), (due, count.saturating_mul(ESCALATION)));
-        } else {
-            self.unclaimed.remove(&(token, role));
+            self.unclaimed.keys.insert(to, Reminder { due, count: next, elements });
+            self.unclaimed.by_due.insert((due, to));
         }
     }
 
@@ -259,6 +302,9 @@ impl BlockedClients {
             .filter(|(_, sleeper)| sleeper.until > now);
         for ((.., since, node), sleeper) in live.take(count) {
             self.woken.push((node, sleeper.call));
+            if role == Role::Taker {
+                self.coming.set((token, since, node), Some((end, Some(()))));
+            }
             if sleeper.is_ordered {
                 self.line.set((token, since, node), Some((end, sleeper.takes)));
                 last = sleeper.takes.map(|_| (token, since, node)).or(last);
@@ -269,9 +315,29 @@ impl BlockedClients {
     }
 }
 
-impl Line {
+impl Unclaimed {
+    fn remove(&mut self, key: (Token, Role)) -> Option<Reminder> {
+        let reminder = self.keys.remove(&key)?;
+        self.by_due.remove(&(reminder.due, key));
+        Some(reminder)
+    }
+}
+
+impl<T> Default for Line<T> {
+    fn default() -> Self {
+        Self { ends: BTreeMap::new(), by_end: BTreeSet::new(), takers: BTreeMap::new() }
+    }
+}
+
+impl<T: Copy + Ord> Line<T> {
+    fn end_turns(&mut self, now: Mono) {
+        while let Some(&(_, turn)) = self.by_end.first().filter(|(end, _)| *end <= now) {
+            self.set(turn, None);
+        }
+    }
+
     /// Keeps a place until `end`, or gives it up.
-    fn set(&mut self, turn: Turn, place: Option<(Mono, Option<Takes>)>) {
+    fn set(&mut self, turn: Turn, place: Option<(Mono, Option<T>)>) {
         if let Some((end, takes)) = self.ends.remove(&turn) {
             self.by_end.remove(&(end, turn));
             if let Some(part) = takes.map(|takes| (turn.0, takes))
@@ -346,6 +412,31 @@ mod tests {
         assert_eq!(woken(&mut clients, 0), [10, 20]);
         clients.on_write(KEY, 0, Mono(0));
         assert!(woken(&mut clients, 500).is_empty(), "the elements were taken");
+    }
+
+    #[test]
+    fn a_burst_of_pushes_and_pops_wakes_one_client_for_each_element() {
+        let mut clients = waiting(0..9_000, false);
+        (1..=500).for_each(|length| clients.on_write(KEY, length, Mono(0)));
+        assert_eq!(woken(&mut clients, 0), (0..500).collect::<Vec<_>>());
+        assert_eq!(woken(&mut clients, RESPONSE_MS).len(), ESCALATION, "they are only slow");
+        for (time, length) in (0..).zip((0..500).rev()) {
+            clients.on_run(NODE, &client(time));
+            clients.on_write(KEY, length, Mono(0).plus_ms(RESPONSE_MS));
+        }
+        assert!(woken(&mut clients, 500).is_empty());
+    }
+
+    #[test]
+    fn steady_writes_do_not_keep_elements_for_clients_that_have_gone() {
+        let mut clients = waiting(0..9, false);
+        clients.on_write(KEY, 3, Mono(0));
+        assert_eq!(woken(&mut clients, 0), [0, 1, 2]);
+        for (ms, expected) in [(TURN_MS - 1, 0), (TURN_MS, 3)] {
+            clients.end_turns(Mono(0).plus_ms(ms));
+            clients.on_write(KEY, 3, Mono(0).plus_ms(ms));
+            assert_eq!(woken(&mut clients, ms).len(), expected);
+        }
     }
 
     #[test]

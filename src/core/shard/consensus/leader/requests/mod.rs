@@ -153,6 +153,15 @@ impl Requests {
     /// Returns the request if it may run now, and otherwise holds it until its turn.
     #[inline]
     pub(super) fn take_turn(&mut self, waiter: Waiter, now: Mono) -> Option<Waiter> {
+        let waiter = self.hold_until_turn(waiter, now)?;
+        if let Some((node, client)) = waiter.blocked_client() {
+            self.blocked.on_run(node, client);
+        }
+        Some(waiter)
+    }
+
+    #[inline]
+    fn hold_until_turn(&mut self, waiter: Waiter, now: Mono) -> Option<Waiter> {
         if waiter.caller.deadline.has_passed(now) {
             // It is not held, so that it is refused at once.
             return Some(waiter);
@@ -208,7 +217,7 @@ impl Requests {
         });
         self.held_keys.clear();
         let released: Vec<Waiter> =
-            held.into_iter().filter_map(|waiter| self.take_turn(waiter, now)).collect();
+            held.into_iter().filter_map(|waiter| self.hold_until_turn(waiter, now)).collect();
         // They are in line until they run.
         for waiter in &released {
             waiter.set_turn(&mut self.blocked, Some(waiter.caller.deadline.at()));
