@@ -87,6 +87,11 @@ fn words(pattern: &[u8]) -> usize {
     pattern.len() / 64 + 1
 }
 
+/// How many bytes at the start of a pattern stand for themselves.
+pub(crate) fn literal_bytes(pattern: &[u8]) -> usize {
+    pattern.iter().take_while(|byte| !b"*?[\\".contains(byte)).count()
+}
+
 /// The byte after a backslash, or the backslash itself at the end of the pattern.
 fn take_literal(rest: &mut &[u8]) -> u8 {
     let Some((&byte, tail)) = rest.split_first() else { return b'\\' };

@@ -45,7 +45,7 @@ pub(crate) mod whole;
 pub use crate::api::value::Evaluated;
 pub(crate) use crate::api::value::{Type, Value};
 pub(crate) use arguments::Arguments;
-pub(crate) use glob::Glob;
+pub(crate) use glob::{Glob, literal_bytes};
 pub use script::sha1_hex;
 
 use crate::api::{Fault, Rejection, Rerun, Subcode};

@@ -3,7 +3,10 @@
 //! A free slot remembers its next request number, so that a late reply is not mistaken for a reply
 //! to the slot's next connection.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
+
+use peerage_core::wire::ClientQuery;
 
 use super::socket::ClientSocket;
 
@@ -12,6 +15,8 @@ use super::socket::ClientSocket;
 pub(crate) struct Slab {
     slots: Vec<(Option<Rc<ClientSocket>>, u32)>,
     free: Vec<u32>,
+    /// The slot of each connection, by its id.
+    by_id: BTreeMap<u64, u32>,
 }
 
 impl Slab {
@@ -26,12 +31,21 @@ impl Slab {
         self.slots.get(index).and_then(|(socket, _)| socket.clone())
     }
 
-    /// Reserves a free slot, and returns it with its next request number.
-    pub(crate) fn take(&mut self) -> (u32, u32) {
+    /// The slots of the connections that a query of the connection `caller` may be about.
+    pub(crate) fn candidates(&self, query: &ClientQuery, caller: u64) -> Vec<u32> {
+        match query.ids(caller) {
+            Some(ids) => ids.iter().filter_map(|id| self.by_id.get(id)).copied().collect(),
+            None => self.by_id.values().copied().collect(),
+        }
+    }
+
+    /// Reserves a free slot for a connection, and returns it with its next request number.
+    pub(crate) fn take(&mut self, id: u64) -> (u32, u32) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push((None, 0));
             self.count() - 1
         });
+        self.by_id.insert(id, slot);
         (slot, self.slots[slot as usize].1)
     }
 
@@ -40,8 +54,9 @@ impl Slab {
         self.slots[slot as usize].0 = Some(socket);
     }
 
-    /// Frees a slot.
-    pub(crate) fn leave(&mut self, slot: u32, next_request: u32) {
+    /// Frees the slot of a connection.
+    pub(crate) fn leave(&mut self, id: u64, next_request: u32) {
+        let slot = self.by_id.remove(&id).expect("the connection has taken a slot");
         self.slots[slot as usize] = (None, next_request);
         self.free.push(slot);
     }

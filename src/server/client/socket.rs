@@ -109,7 +109,7 @@ impl Shell {
         let addrs = stream.peer_addr().map(plain).ok().zip(stream.local_addr().map(plain).ok());
         let port = stream.local_addr().map_or(0, |local| local.port());
         let (reader, writer) = stream.into_split();
-        let (slot, first_request) = self.slots.borrow_mut().take();
+        let (slot, first_request) = self.slots.borrow_mut().take(connection);
         let tokens = self.shared.security.tokens();
         let mut client = Client::new(self.shared.config.value_bytes_max, tokens, first_request);
         client.set_counters(Arc::clone(&self.requests));
@@ -471,7 +471,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
     shell.release_client_memory(&socket);
     shell.end_priority(slot);
     shell.leave_throttle(slot, &socket.client.borrow());
-    shell.slots.borrow_mut().leave(slot, next_request);
+    shell.slots.borrow_mut().leave(socket.connection, next_request);
     shell.release_permit(socket.permit);
 }
 

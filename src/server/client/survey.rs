@@ -52,7 +52,8 @@ impl Shell {
     /// Runs a query on the connections of this thread.
     pub(crate) fn on_survey(&self, survey: &Survey) {
         let (now, mut ours) = (self.shared.clock.mono(), ClientsFound::default());
-        for slot in 0..self.slots() {
+        let slots = self.slots.borrow().candidates(&survey.query, survey.caller);
+        for slot in slots {
             let Some(socket) = self.socket(slot).filter(|it| !it.broken.get()) else { continue };
             let info = socket.describe(now);
             if !survey.query.matches(&info, survey.caller) {

@@ -646,3 +646,23 @@ fn a_long_search_stops_when_the_input_ends_and_a_short_one_does_not() {
         assert_eq!(harness.receive(1) == "-", pages == 1, "a partial list is never sent");
     }
 }
+
+#[test]
+fn a_command_that_names_its_connections_looks_at_no_others() {
+    let mut slab = slab::Slab::default();
+    (1..=10_000).for_each(|id| _ = slab.take(id));
+    slab.leave(9, 0);
+    for (line, count) in [
+        ("CLIENT TRACKING ON REDIRECT 7", 1),
+        ("CLIENT INFO", 1),
+        ("CLIENT UNBLOCK 7", 1),
+        ("CLIENT KILL TYPE normal ID 7", 1),
+        ("CLIENT LIST ID 7 8 9 20000", 2),
+        ("CLIENT LIST", 9_999),
+    ] {
+        let mut harness = Harness::new(0);
+        harness.say(&format!("{line}\r\n"));
+        let query = harness.client.clients_call().and_then(wire::ClientsCall::take_query).unwrap();
+        assert_eq!(slab.candidates(&query, 1).len(), count, "{line}");
+    }
+}

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 
+use crate::redis::literal_bytes;
 use crate::redis::pubsub::Topic;
 
 const BYTES: usize = 4 * 1024;
@@ -22,10 +23,8 @@ pub(super) struct Filter(Vec<u8>);
 /// The bits that a subscription sets.
 pub(super) fn bits(topic: &Topic) -> impl Iterator<Item = u16> + use<> {
     let name = topic.name();
-    let is_literal =
-        |at: u16| name.get(usize::from(at)).is_some_and(|byte| !b"*?[\\".contains(byte));
-    let length =
-        topic.is_pattern().then(|| (0..LENGTHS).find(|&at| !is_literal(at)).unwrap_or(LENGTHS - 1));
+    let literal = || u16::try_from(literal_bytes(name)).unwrap_or(LENGTHS).min(LENGTHS - 1);
+    let length = topic.is_pattern().then(literal);
     let hashed = &name[..length.map_or(name.len(), usize::from)];
     length.into_iter().chain([bit_of(hashed.iter().copied().fold(HASH_START, mix))])
 }

@@ -6,17 +6,22 @@ use bytes::Bytes;
 
 use super::leases::Grants;
 use crate::hash::{BucketId, Fingerprint};
-use crate::redis::Glob;
+use crate::ordering::{OrderBy, prefixes_of};
 use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber, Topic, is_sharded};
 use crate::redis::sentinel::{is_sentinel_channel, is_sentinel_topic};
+use crate::redis::{Glob, literal_bytes};
 
 /// The `expired` events in each of the two generations that a shard remembers.
 const EXPIRIES_MAX: usize = 16 * 1024;
 
+type Patterns = BTreeMap<Bytes, (Glob, BTreeSet<Subscriber>)>;
+
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     channels: BTreeMap<Bytes, BTreeSet<Subscriber>>,
-    patterns: BTreeMap<Bytes, (Glob, BTreeSet<Subscriber>)>,
+    patterns: Patterns,
+    /// The patterns by their literal prefixes.
+    prefixes: BTreeMap<Bytes, BTreeSet<Bytes>>,
     topics: BTreeMap<Subscriber, BTreeSet<Topic>>,
     /// The shell takes these after every turn.
     deliveries: Vec<Delivery>,
@@ -35,6 +40,7 @@ impl Subscriptions {
                 let subscribers = match &topic {
                     Topic::Channel(name) => self.channels.entry(name.clone()).or_default(),
                     Topic::Pattern(name) => {
+                        self.prefixes.entry(prefix_of(name)).or_default().insert(name.clone());
                         let compiled = || (Glob::new(name), BTreeSet::new());
                         &mut self.patterns.entry(name.clone()).or_insert_with(compiled).1
                     }
@@ -66,11 +72,9 @@ impl Subscriptions {
             return 0;
         }
         let exact = self.channels.get(channel).map(|subscribers| (None, subscribers));
-        let matching = self
-            .patterns
-            .iter()
-            .filter(|(_, (glob, _))| !is_sharded(channel) && glob.matches(channel));
-        let matching = matching.map(|(pattern, (_, subscribers))| (Some(pattern), subscribers));
+        let mut matching: Vec<_> = matching(&self.prefixes, &self.patterns, channel).collect();
+        matching.order_by_key(|&(pattern, _)| pattern);
+        let matching = matching.into_iter().map(|(pattern, all)| (Some(pattern), all));
         let mut receivers = 0;
         for (pattern, subscribers) in exact.into_iter().chain(matching) {
             receivers += subscribers.len();
@@ -103,10 +107,7 @@ impl Subscriptions {
 
     /// The subscriptions that a message would match.
     pub(super) fn receivers(&self, channel: &Bytes) -> usize {
-        let matching = self
-            .patterns
-            .values()
-            .filter(|(glob, _)| !is_sharded(channel) && glob.matches(channel));
+        let matching = matching(&self.prefixes, &self.patterns, channel);
         self.count(channel) + matching.map(|(_, subscribers)| subscribers.len()).sum::<usize>()
     }
 
@@ -160,8 +161,61 @@ impl Subscriptions {
             Topic::Pattern(name) => {
                 if self.patterns.get_mut(name).is_some_and(|(_, all)| was_last(all)) {
                     self.patterns.remove(name);
+                    let prefix = prefix_of(name);
+                    if self
+                        .prefixes
+                        .get_mut(&prefix)
+                        .is_some_and(|all| all.remove(name) && all.is_empty())
+                    {
+                        self.prefixes.remove(&prefix);
+                    }
                 }
             }
         }
+    }
+}
+
+fn prefix_of(pattern: &Bytes) -> Bytes {
+    pattern.slice(..literal_bytes(pattern))
+}
+
+/// The patterns that have to be tried on a channel.
+fn candidates<'a>(
+    prefixes: &'a BTreeMap<Bytes, BTreeSet<Bytes>>,
+    channel: &[u8],
+) -> impl Iterator<Item = &'a Bytes> {
+    prefixes_of(prefixes, channel).filter(|_| !is_sharded(channel)).flat_map(|(_, all)| all)
+}
+
+/// The patterns that match a channel, with their subscribers.
+fn matching<'a>(
+    prefixes: &'a BTreeMap<Bytes, BTreeSet<Bytes>>,
+    patterns: &'a Patterns,
+    channel: &[u8],
+) -> impl Iterator<Item = (&'a Bytes, &'a BTreeSet<Subscriber>)> {
+    candidates(prefixes, channel).filter_map(move |pattern| {
+        let (glob, subscribers) = &patterns[pattern];
+        glob.matches(channel).then_some((pattern, subscribers))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_tried_only_on_the_patterns_whose_prefix_it_has() {
+        let mut all = Subscriptions::default();
+        let special = ["*:x", "room:7:?", "room:[7]:x", "room\\:7:x", "room:7:x", "room:*:y"];
+        let rooms = (0..3_000).map(|number| format!("room:{number}:*"));
+        for (number, pattern) in (0..).zip(rooms.chain(special.map(String::from))) {
+            all.change(Subscriber(number), Change::Subscribe(Topic::Pattern(pattern.into())));
+        }
+        let channel = Bytes::from("room:7:x");
+        assert_eq!(candidates(&all.prefixes, &channel).count(), 7);
+        assert_eq!(all.publish(&channel, &Bytes::new(), None), 6);
+        assert!(all.take_deliveries().is_sorted_by_key(|delivery| delivery.pattern.clone()));
+        (0..3_006).for_each(|number| all.change(Subscriber(number), Change::Leave));
+        assert!(all.prefixes.is_empty());
     }
 }

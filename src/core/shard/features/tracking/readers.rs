@@ -1,11 +1,13 @@
 //! Which connections of a shard watch which keys, and what they have to be told.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 
 use bytes::Bytes;
 
 use crate::hash::Token;
 use crate::limits::TRACKED_PREFIX_BYTES_MAX;
+use crate::ordering::prefixes_of;
 use crate::redis::pubsub::Subscriber;
 use crate::redis::tracking::{Interest, Invalidation, KeyChange, Prefixes, prefix_bytes};
 use crate::shard::replica::partition::schedule::Schedule;
@@ -21,6 +23,9 @@ pub(super) struct Readers {
     /// When each read began, and the memory that it is charged.
     watches: BTreeMap<(Token, Subscriber), (Mono, usize)>,
     followers: BTreeMap<Subscriber, Prefixes>,
+    /// The same by prefix, and the memory of those prefixes.
+    followed: BTreeMap<Bytes, BTreeSet<Subscriber>>,
+    followed_bytes: usize,
     /// This node hides a value by its own clock, which may differ from those of the replicas.
     expiries: Schedule,
     /// The token that was evicted last.
@@ -69,22 +74,20 @@ impl Readers {
 
     /// What the connections follow together: all keys, if the list would be too long.
     pub(super) fn prefixes(&self) -> Prefixes {
-        let all = self.followers.values().flat_map(Prefixes::as_slice);
-        let all = Prefixes::new(all.cloned().collect());
-        let fits = prefix_bytes(all.as_slice()) <= TRACKED_PREFIX_BYTES_MAX;
-        if fits { all } else { Prefixes::new(vec![Bytes::new()]) }
+        let fits = self.followed_bytes <= TRACKED_PREFIX_BYTES_MAX;
+        Prefixes::new(if fits {
+            self.followed.keys().cloned().collect()
+        } else {
+            vec![Bytes::new()]
+        })
     }
 
     /// Tells the followers of a key, and the readers whose reads began by `latest`.
     pub(super) fn invalidate(&mut self, change: &KeyChange, latest: Mono) {
         let watches = self.watches.range(all_readers(change.token));
         let readers = watches.filter(|(_, (since, _))| *since <= latest).map(|(watch, _)| watch.1);
-        let followers = change.name.iter().flat_map(|(_, name)| {
-            self.followers
-                .iter()
-                .filter(|(_, follower)| follower.matches(name))
-                .map(|(&reader, _)| reader)
-        });
+        let followed = change.name.iter().flat_map(|(_, name)| prefixes_of(&self.followed, name));
+        let followers = followed.flat_map(|(_, followers)| followers).copied();
         for reader in readers.chain(followers) {
             let told = self.invalidations.entry(reader).or_insert(Invalidation::Keys(Vec::new()));
             if let Invalidation::Keys(changes) = told {
@@ -133,7 +136,23 @@ impl Readers {
     }
 
     fn follow(&mut self, reader: Subscriber, prefixes: Prefixes) {
-        self.has_new_prefixes |= self.followers.remove(&reader).unwrap_or_default() != prefixes;
+        for prefix in self.followers.remove(&reader).unwrap_or_default().as_slice() {
+            let followers = self.followed.get_mut(prefix).expect("its follower has added it");
+            followers.remove(&reader);
+            if followers.is_empty() {
+                self.followed.remove(prefix);
+                self.followed_bytes -= prefix_bytes(slice::from_ref(prefix));
+                self.has_new_prefixes = true;
+            }
+        }
+        for prefix in prefixes.as_slice() {
+            let followers = self.followed.entry(prefix.clone()).or_default();
+            if followers.is_empty() {
+                self.followed_bytes += prefix_bytes(slice::from_ref(prefix));
+                self.has_new_prefixes = true;
+            }
+            followers.insert(reader);
+        }
         if !prefixes.is_empty() {
             self.followers.insert(reader, prefixes);
         }
@@ -158,4 +177,40 @@ impl Readers {
 
 fn all_readers(token: Token) -> std::ops::RangeInclusive<(Token, Subscriber)> {
     (token, Subscriber(0))..=(token, Subscriber(u32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hash::BucketId;
+
+    fn follow(readers: &mut Readers, number: u32, prefix: String) {
+        let prefixes = Prefixes::new(vec![prefix.into()]);
+        readers.change(Subscriber(number), Interest::Start(prefixes));
+    }
+
+    #[test]
+    fn the_followers_of_one_prefix_change_the_list_only_when_the_first_comes_or_the_last_goes() {
+        let (mut readers, mut changes) = (Readers::default(), 0);
+        for number in 0..2 * 1_000 {
+            match number {
+                0..1_000 => follow(&mut readers, number, String::from("user:")),
+                1_000.. => readers.change(Subscriber(number - 1_000), Interest::Stop),
+            }
+            changes += usize::from(std::mem::take(&mut readers.has_new_prefixes));
+        }
+        assert_eq!((changes, readers.followed.len(), readers.followed_bytes), (2, 0, 0));
+    }
+
+    #[test]
+    fn many_prefixes_are_listed_as_one_and_a_change_reaches_only_its_followers() {
+        let mut readers = Readers::default();
+        (0..4_000).for_each(|number| follow(&mut readers, number, format!("user:{number}")));
+        assert_eq!(readers.prefixes().as_slice(), [""]);
+        let name = Some((BucketId(0), Bytes::from("user:123:name")));
+        readers.invalidate(&KeyChange { name, ..KeyChange::of(Token(1)) }, Mono(0));
+        assert!(readers.invalidations.keys().eq(&[1, 12, 123].map(Subscriber)));
+        (2..4_000).for_each(|number| readers.change(Subscriber(number), Interest::Stop));
+        assert_eq!(readers.prefixes().as_slice(), ["user:0", "user:1"]);
+    }
 }

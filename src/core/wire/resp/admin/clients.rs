@@ -222,6 +222,17 @@ fn client_type(arguments: Arguments<'_>, index: usize) -> Result<Type, Refusal> 
 }
 
 impl ClientQuery {
+    /// The only connections that it can be about, if it names them.
+    pub fn ids(&self, caller: u64) -> Option<Vec<u64>> {
+        self.filters.iter().find_map(|filter| {
+            if let Filter::Ids(ids) = filter {
+                Some(ids.iter().copied().collect())
+            } else {
+                matches!(filter, Filter::Caller).then(|| vec![caller])
+            }
+        })
+    }
+
     /// Whether it is about this connection, when the connection `caller` has sent it.
     pub fn matches(&self, client: &ClientInfo, caller: u64) -> bool {
         self.filters.iter().all(|filter| match filter {
