@@ -2,6 +2,10 @@
 every bound, and has excused little.
 
 peerage sim run --seeds N -o json | python3 .ci/floors.py PEERAGE
+
+Of a campaign, whose record has only its failures and excuses, it checks the ceilings:
+
+python3 .ci/floors.py PEERAGE < DIRECTORY/campaign.json
 """
 
 import json
@@ -52,7 +56,6 @@ EXCUSE_CEILINGS = {
     "a damaged replica voted behind a gap in its log": 4,
     "a fault destroyed a hint before the reply arrived": 4,
     "a hint was deleted after a disk lost its write": 6,
-    "a loser expired with its winner": 36,
     "a read of a damaged replica could have missed a write": 4,
     "a replaced value returned at the limit on retry markers": 4,
     "a starting node took its clone for a rollback": 4,
@@ -66,7 +69,6 @@ EXCUSE_CEILINGS = {
     "the copies of an empty retry counted for its write": 4,
     # Failed or late requests.
     "a client repeated a write whose reply was not kept": 6,
-    "a content check took long over tiny ranges": 4,
     "a key that only corrupt disks hold waited for a read": 5,
     "a lock stayed beside a slow log or a lagging replica": 8,
     "a read waited for a voter to catch up": 4,
@@ -78,7 +80,6 @@ EXCUSE_CEILINGS = {
     "a voter stopped before a rebuilt one had its vote back": 4,
     "a waiting write outlasted a tiny table of request ids": 4,
     "a majority was cut off before a ring change ended": 1,
-    "a lock stayed while tiny ranges slowed a catch-up": 1,
     "a survivor failed before a forced removal ended": 1,
     "a write timed out behind a transaction of distant sites": 1,
     "health missed a bad link, or a slow or damaged node": 4,
@@ -93,13 +94,13 @@ CROSSED_BOUNDS = [
 ]
 
 
-def excesses(summary: dict[str, Any]) -> list[str]:
+def excesses(excuses: dict[str, int], seeds: int) -> list[str]:
     found = []
-    for reason, runs in summary["account"]["exemptions"].items():
+    for reason, runs in excuses.items():
         if reason not in EXCUSE_CEILINGS:
             found.append(f"the excuse '{reason}' has no ceiling, and {runs} runs used it")
             continue
-        ceiling = math.ceil(EXCUSE_CEILINGS[reason] * summary["seeds"] / CEILING_SEEDS)
+        ceiling = math.ceil(EXCUSE_CEILINGS[reason] * seeds / CEILING_SEEDS)
         if runs > ceiling:
             found.append(f"{runs} runs used the excuse '{reason}'; its ceiling is {ceiling}")
     return found
@@ -140,11 +141,18 @@ def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:
 
 def main() -> None:
     summary = json.load(sys.stdin)
+    if "fingerprint" in summary:
+        found = [f"seeds violate {name}" for name in summary["failures"]]
+        found += excesses(summary["excuses"], summary["done"])
+        if found:
+            sys.exit("\n".join(found))
+        print(f"{summary['done']} seeds hold, and exceed no ceiling")
+        return
     listed = subprocess.check_output([sys.argv[1], "sim", "list-faults", "-o", "jsonl"])
     rows = [json.loads(line) for line in listed.splitlines()]
     # The other rows describe fields of a request, such as `context = "forged"`.
     found = shortfalls(summary, [row["name"] for row in rows if " " not in row["name"]])
-    found += excesses(summary)
+    found += excesses(summary["account"]["exemptions"], summary["seeds"])
     if found:
         sys.exit("\n".join(found))
     print(f"{summary['seeds']} seeds hold, reach every floor, and exceed no ceiling")

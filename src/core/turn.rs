@@ -332,6 +332,13 @@ impl Worker {
         self.shard.set_repair_rate(limits.sync_bytes_per_s);
     }
 
+    /// Changes the size of the ranges that this shard compares, and its rate of repair. A
+    /// simulation makes both tiny while it checks safety, and real before it times a recovery.
+    pub fn set_repair_speed(&mut self, range_keys: u16, bytes_per_s: u64) {
+        self.shard.set_range_keys(range_keys);
+        self.shard.set_repair_rate(bytes_per_s);
+    }
+
     /// Changes the memory budget of the store, as a fault of the simulator.
     pub fn set_memory_budget(&mut self, bytes: usize) {
         self.store.budget.max = bytes;

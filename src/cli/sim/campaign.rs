@@ -58,6 +58,9 @@ struct Record {
     done: u64,
     /// The failing seeds, by the first invariant that each has violated.
     failures: BTreeMap<String, Vec<FailedSeed>>,
+    /// The number of runs that have used each kind of excuse.
+    #[serde(default)]
+    excuses: BTreeMap<String, u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -117,7 +120,7 @@ impl Campaign<'_> {
                 let from = self.from.unwrap_or(drawn.into());
                 let seeds = self.seeds.unwrap_or(SEEDS_DEFAULT);
                 let (fingerprint, failures) = (fingerprint.clone(), BTreeMap::new());
-                Record { fingerprint, from, seeds, done: 0, failures }
+                Record { fingerprint, from, seeds, done: 0, failures, excuses: BTreeMap::new() }
             }
             Err(error) => return Err(self.unusable(error)),
         };
@@ -154,6 +157,9 @@ impl Campaign<'_> {
                 progress.suspend(|| eprint!("{told}"));
                 let failed = FailedSeed { seed: ran.seed, class, text };
                 record.failures.entry(ran.invariant.into()).or_default().push(failed);
+            }
+            for (&reason, runs) in &ran.account.exemptions {
+                *record.excuses.entry(reason.into()).or_default() += runs;
             }
             record.done += 1;
             saved = self.save(record);

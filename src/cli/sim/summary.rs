@@ -37,7 +37,7 @@ pub(super) struct Ran {
     acknowledged: u64,
     contended: u64,
     virtual_us: u64,
-    account: Account,
+    pub(super) account: Account,
     marks: Marks,
 }
 

@@ -10,16 +10,13 @@ use peerage_core::shard::Record;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
-use super::liveness;
 use crate::machines::Family;
 use crate::scenario::Place;
-use crate::trace::excuses::{Cause, Reason};
 use crate::world::World;
 
-const LONG_WALK: Reason = Reason::delay("a content check took long over tiny ranges");
 /// The pause between ranges on the node with the wrong copy, which keeps the run short.
 const PAUSE_MS: u64 = 1;
-/// Time limit for the repair, besides the round trips of the ranges.
+/// Time limit for the repair.
 const REPAIR_US: u64 = 120_000_000;
 /// Time for the repair's event to reach the other replicas.
 const SPREADING_US: u64 = 500_000;
@@ -45,17 +42,8 @@ pub(crate) fn check_repair(world: &mut World) {
     world.env.books.check("C2 C3");
     world.truth.tampered = Some((place, key.clone()));
     world.with(place, |process, _, out| process.tamper(record, PAUSE_MS, out));
-    // Unlike a key comparison, the content check takes one partition after another.
-    let partitions = u64::from(world.env.options.partitions);
-    let (began_us, comparison_us) = (world.env.now_us, liveness::comparison_us(world, &places));
-    let limit_us = REPAIR_US + partitions * comparison_us;
     let has_failed = |world: &World| !world.truth.history.violations().is_empty();
-    world.wait_long(limit_us, |world| world.truth.tampered.is_none() || has_failed(world));
-    let now_us = world.env.now_us;
-    if comparison_us > 0 && now_us > began_us + REPAIR_US + comparison_us {
-        let cause = Cause::new("tiny ranges", began_us..=now_us);
-        world.env.books.excuse(LONG_WALK, &key, Some(cause));
-    }
+    world.wait_long(REPAIR_US, |world| world.truth.tampered.is_none() || has_failed(world));
     for place in 0..world.hosts.len() {
         world.with(place, |process, _, out| process.stop_content_checks(out));
     }

@@ -10,7 +10,6 @@ use peerage_core::causality::{Dot, Entry, Object};
 use peerage_core::hash::{BucketId, Key};
 use peerage_core::shard::Record;
 
-use super::liveness;
 use crate::clients::SCENARIO;
 use crate::machines::Host;
 use crate::scenario::{Expectation, Place};
@@ -36,10 +35,8 @@ const POLL_US: u64 = 1_000_000;
 
 /// Waits until every replica counts towards reads again (R2).
 pub(crate) fn await_rebuilds(world: &mut World) {
-    let places: Vec<Place> = (0..world.hosts.len()).collect();
-    let limit_us = HEALING_US + places.len() as u64 * liveness::comparison_us(world, &places);
     let rebuilding = |world: &World| world.hosts.iter().position(Host::is_rebuilding);
-    world.wait_long(limit_us, |world| rebuilding(world).is_none());
+    world.wait_long(HEALING_US, |world| rebuilding(world).is_none());
     world.env.books.check("R2");
     if let Some(place) = rebuilding(world) {
         world.truth.violate("R2 a rebuild ends", format!("n{} is still rebuilding", place + 1));
@@ -118,11 +115,7 @@ pub(crate) fn await_expected_convergence(world: &mut World, healed_us: u64) {
 
 /// Waits for the replicas to converge without any reads.
 pub(crate) fn await_convergence(world: &mut World) {
-    // Each tiny range takes a round trip. Between sites a node compares with each peer in turn.
-    let places: Vec<Place> = (0..world.hosts.len()).collect();
-    let peers = if world.truth.sites.is_empty() { 1 } else { places.len() as u64 };
-    let limit_us = HEALING_US + peers * liveness::comparison_us(world, &places);
-    let differences = differences_until(world, world.env.now_us + limit_us);
+    let differences = differences_until(world, world.env.now_us + HEALING_US);
     report_all(world, "C1 replicas converge without reads", differences);
 }
 

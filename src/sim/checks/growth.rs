@@ -1,9 +1,7 @@
 //! Invariant R3: a join completes while the disks or the memory of the old nodes are full.
 
-use super::liveness;
 use super::purges::await_purges;
 use crate::machines::Process;
-use crate::scenario::Place;
 use crate::world::World;
 
 /// Time limit for the join, without the time that tiny comparison ranges add.
@@ -28,9 +26,7 @@ pub(crate) fn check_full_join(world: &mut World) {
     }
     world.env.books.check("R3");
     world.refill();
-    let places: Vec<Place> = (0..world.hosts.len()).collect();
-    let copies_us = places.len() as u64 * liveness::comparison_us(world, &places);
-    let end_us = world.env.now_us + JOIN_US + copies_us;
+    let end_us = world.env.now_us + JOIN_US;
     let is_settled = |it: &World| it.operator.is_settled(&it.truth, &it.hosts);
     while !world.wait_long(REFILL_US, is_settled) && world.env.now_us < end_us {
         world.refill();

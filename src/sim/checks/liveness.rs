@@ -15,8 +15,8 @@ use rand::seq::SliceRandom as _;
 use super::both_sides;
 use crate::clients::{CLIENT_TIMEOUT_US, Client};
 use crate::machines::{Hosts, Process};
+use crate::oracle::GroundTruth;
 use crate::oracle::late_replies::{MAJORITY_IS_LIVE, probe, watch_read};
-use crate::oracle::{GroundTruth, catch_up};
 use crate::scenario::ordered::{Conditional, Verb};
 use crate::scenario::{Answered, Operation, Place, Request};
 use crate::trace::excuses::Reason;
@@ -24,7 +24,7 @@ use crate::world::{POLL_US, World};
 
 /// Time allowed for failure detection and reconnection.
 const DETECTION_US: u64 = 3_000_000;
-/// Time limit for the healed core to answer all requests, without [`comparison_us`].
+/// Time limit for the healed core to answer all requests.
 const CORE_ANSWERS_US: u64 = 20_000_000;
 
 /// Number of fresh keys written to check that the core accepts writes.
@@ -91,8 +91,7 @@ pub(super) fn require_replies(
     mut questions: Vec<Request>,
     (consistency, invariant): (Consistency, &'static str),
 ) {
-    let limit_us = CORE_ANSWERS_US + comparison_us(world, core);
-    let end_us = world.env.now_us + limit_us;
+    let end_us = world.env.now_us + CORE_ANSWERS_US;
     // Stop retrying early enough for the last reply to arrive before the deadline.
     world.truth.retries.until_us = end_us - CLIENT_TIMEOUT_US;
     let checkers = world.clients.checkers();
@@ -125,13 +124,9 @@ pub(super) fn require_replies(
         }
         world.run_until(world.env.now_us + POLL_US);
     }
-    let (seconds, count) = (limit_us / 1_000_000, questions.len());
+    let (seconds, count) = (CORE_ANSWERS_US / 1_000_000, questions.len());
     let text = format!("requests without a reply within {seconds} s: {count}");
     world.truth.violate(invariant, text);
-}
-
-pub(crate) fn comparison_us(world: &World, core: &[Place]) -> u64 {
-    catch_up::comparison_us(&world.truth, &world.env.options, core)
 }
 
 /// A read of every key and writes of some new keys, restricted to those for which the core has

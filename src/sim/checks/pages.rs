@@ -35,12 +35,10 @@ struct Stored {
     has_stale_names: bool,
 }
 
-/// Waits until the pages are exactly those that are needed. Replicas may take `copying_us` to
-/// catch up first.
-pub(crate) fn await_collection(world: &mut World, copying_us: u64) {
+/// Waits until the pages are exactly those that are needed.
+pub(crate) fn await_collection(world: &mut World) {
     world.env.books.check("G1 G2");
-    if remaining_defect(world, copying_us + COLLECTING_US).is_some_and(|it| it.0 == NO_PAGE_LEAKED)
-    {
+    if remaining_defect(world, COLLECTING_US).is_some_and(|it| it.0 == NO_PAGE_LEAKED) {
         // The pages of a head that a fast clock has purged stay while other replicas have it.
         let began_us = world.env.now_us;
         await_early_purges(world, |it| it.object.entries.iter().any(|it| Head::of(it).is_some()));

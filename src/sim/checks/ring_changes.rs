@@ -1,8 +1,6 @@
 //! A part of invariant V1: every ring change finishes on a healed cluster.
 
-use super::liveness;
 use crate::machines::Process;
-use crate::oracle::catch_up::throttled_copy_us;
 use crate::scenario::Place;
 use crate::scenario::faults::RingStep;
 use crate::world::World;
@@ -23,12 +21,7 @@ pub(crate) fn finish_ring_changes(world: &mut World) {
     }
     world.operator.returning.clear();
     world.heal();
-    let places: Vec<Place> = (0..world.hosts.len()).collect();
-    let copies_us = places.len() as u64 * liveness::comparison_us(world, &places);
-    let end_us = world.env.now_us
-        + FINISHING_US
-        + copies_us
-        + throttled_copy_us(&world.truth, &world.env.options, world.hosts.len());
+    let end_us = world.env.now_us + FINISHING_US;
     let is_settled = |it: &World| it.operator.is_settled(&it.truth, &it.hosts);
     loop {
         if let Some(site) = world.truth.budget.lost_site {

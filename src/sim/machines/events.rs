@@ -45,6 +45,8 @@ pub(crate) enum SimEvent {
     Planned(Box<Planned>),
     /// A scripted client request.
     Ask(Box<Operation>),
+    /// The nodes begin to repair as fast as real ones.
+    RealRepairSpeed,
 }
 
 impl SimEvent {

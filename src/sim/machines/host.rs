@@ -12,7 +12,6 @@ use peerage_core::cluster::{
 use peerage_core::config::{Config, Durability};
 use peerage_core::hash::{BucketId, PartitionId};
 use peerage_core::ordering::CollectMap;
-use peerage_core::shard::SyncConfig;
 use peerage_core::store::{DiskOp, IoId, WalConfig};
 use peerage_core::time::{ClusterTime, Mono, Now};
 use sha2::{Digest as _, Sha256};
@@ -306,14 +305,7 @@ impl Host {
             seed,
         };
         let settings = Settings { seed, ..self.settings.clone() };
-        let sync = SyncConfig {
-            dots_named: options.dot_log_entries,
-            range_keys: options.range_keys,
-            bytes_per_s: match options.sync_bytes_per_s {
-                0 => config.sync_bytes_per_s,
-                given => given,
-            },
-        };
+        let sync = options.sync();
         let page_bytes = Some(options.page_bytes).filter(|&bytes| bytes > 0);
         let journal_bytes = Some(options.journal_bytes).filter(|&bytes| bytes > 0);
         let evictable_keys_max = (options.cachers > 0).then_some(KEYS_PER_SHARD);

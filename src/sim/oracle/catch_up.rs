@@ -1,8 +1,6 @@
 //! Invariant V4: a restarted node says that it has caught up only once it has applied each log as
 //! far as all other replicas had when it started, and has the layout that all other nodes had.
 
-use std::collections::BTreeMap;
-
 use peerage_core::causality::Dot;
 use peerage_core::hash::PartitionId;
 
@@ -11,7 +9,6 @@ use super::health::Condition;
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
 use crate::scenario::faults::Fault;
-use crate::scenario::options::Options;
 
 /// A node that has started in an otherwise healthy cluster.
 #[derive(Debug)]
@@ -76,39 +73,6 @@ pub(crate) fn check(
     } else {
         *catch_up = Some(watched);
     }
-}
-
-/// The time that small ranges add to a key comparison of the largest partition. A replica that is
-/// behind cannot vote before that ends, and each range waits for a round trip and two operations
-/// of the disks. With the range size of a real node this is zero.
-pub(crate) fn comparison_us(truth: &GroundTruth, options: &Options, core: &[Place]) -> u64 {
-    let mut records = BTreeMap::<(Place, PartitionId), u64>::new();
-    for &place in core {
-        for record in truth.ledger.current(place) {
-            *records.entry((place, record.partition)).or_default() += 1;
-        }
-    }
-    let ranges = records.into_values().max().unwrap_or(0) / u64::from(options.range_keys.max(1));
-    let delay_us = options.network.delay_max_us + options.sites().latency_max_us();
-    ranges * 2 * (options.disk_us + delay_us)
-}
-
-/// The time that a scenario's own rate limit adds to a copy of the largest node. Each replica may
-/// have to send each record, and all may fall to one shard, which has only its share of the rate.
-pub(crate) fn throttled_copy_us(truth: &GroundTruth, options: &Options, places: usize) -> u64 {
-    /// About what a record takes in a listing and an answer, besides its values.
-    const RECORD_BYTES: usize = 200;
-    let bytes_per_s = options.sync_bytes_per_s / u64::from(options.shards);
-    if bytes_per_s == 0 {
-        return 0;
-    }
-    let stored_bytes = |place: Place| {
-        let records = truth.ledger.current(place);
-        let values = records.flat_map(|record| &record.object.entries);
-        values.map(|entry| RECORD_BYTES + entry.payload.len()).sum::<usize>()
-    };
-    let bytes = (0..places).map(stored_bytes).max().unwrap_or(0) as u64;
-    bytes * u64::from(options.replicas) * 1_000_000 / bytes_per_s
 }
 
 /// The epoch of a node's layout; 0 if it has none.

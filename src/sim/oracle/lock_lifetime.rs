@@ -20,7 +20,7 @@ use peerage_core::hash::PartitionId;
 use peerage_core::shard::{LockOwner, LockingIntent, Shard};
 
 use super::GroundTruth;
-use super::catch_up::{comparison_us, position, throttled_copy_us};
+use super::catch_up::position;
 use super::majority::{Topology, is_majority_of};
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
@@ -94,8 +94,13 @@ impl LockLifetimes {
             else {
                 continue;
             };
+            let is_timed = |orphan: &Orphan| {
+                env.options.has_real_repair_speed()
+                    || position(hosts, place, partition) >= orphan.goal
+            };
             let is_current = |orphan: &Orphan| orphan.servable_us >= truth.health.topology_since_us;
-            let mut orphan = known.get(&holding).copied().filter(is_current).unwrap_or_else(|| {
+            let timed = known.get(&holding).copied().filter(is_current).filter(is_timed);
+            let mut orphan = timed.unwrap_or_else(|| {
                 env.books.judge("SP7 a lock without an owner was timed");
                 let end =
                     |id| (0..hosts.len()).filter_map(|other| position(hosts, other, id)).max();
@@ -123,13 +128,7 @@ impl LockLifetimes {
                 orphan.unhindered_us = now_us;
             }
             let since_us = orphan.unhindered_us.min(orphan.servable_us + SLOW_LOG_US);
-            let is_comparing = || {
-                let copy_us = comparison_us(truth, &env.options, &[place])
-                    + throttled_copy_us(truth, &env.options, hosts.len());
-                position(hosts, place, partition) < orphan.goal
-                    && now_us <= since_us + orphan.bound_us + copy_us
-            };
-            if now_us > since_us + orphan.bound_us && !is_comparing() {
+            if now_us > since_us + orphan.bound_us {
                 let (node, id, ms) =
                     (place + 1, partition.0, (now_us - orphan.servable_us) / 1_000);
                 let text = format!("in partition {id}, n{node} has kept {intent:?} for {ms} ms");

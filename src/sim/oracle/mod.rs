@@ -21,8 +21,8 @@
 //!   below `quorum`, a key at its limit of retry markers is excused.
 //! * E1 to E4: an expired value is never returned, by cluster time. It never returns to a replica
 //!   that purged it, nor after a strict read has missed it. Cluster time follows the clocks.
-//! * C1: replicas converge within 30 s of the last fault (plus the round trips of tiny comparison
-//!   ranges) without reads, and stay equal; counts and scans are then exact.
+//! * C1: replicas converge within 30 s of the last fault without reads, and stay equal; counts and
+//!   scans are then exact.
 //! * C4: where all replicas have the same events, a node keeps at most two clock entries for its
 //!   earlier starts.
 //! * C2, C3: a replica restores a value that it has silently lost or altered; the content check

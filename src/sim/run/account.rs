@@ -7,7 +7,6 @@ use crate::world::World;
 /// Closes the account of a run.
 #[expect(clippy::too_many_lines, reason = "it is one table")]
 pub(crate) fn close(world: &mut World) -> Account {
-    world.truth.history.count_races();
     let (env, truth) = (&mut world.env, &world.truth);
     let mut books = std::mem::take(&mut env.books);
     let Account { excuses, exemptions, losses, .. } = &mut books.account;

@@ -317,7 +317,7 @@ fn check_final_state(world: &mut World) {
     converged::check_converged(world);
     clock_size::await_retirements(world);
     check_expected_values(world);
-    pages::await_collection(world, 0);
+    pages::await_collection(world);
     // A stale copy of an announcement of a stop can outlive the healing, and then makes a node
     // avoid its peer for a few seconds. If that lasts, the checks below fail.
     world.wait(|world| world.hosts.is_one_cluster(&all));

@@ -247,6 +247,21 @@ pub struct Options {
 }
 
 impl Options {
+    /// How the nodes compare and copy their keys.
+    pub(crate) fn sync(&self) -> SyncConfig {
+        let bytes_per_s = match self.sync_bytes_per_s {
+            0 => SyncConfig::default().bytes_per_s,
+            given => given,
+        };
+        SyncConfig { dots_named: self.dot_log_entries, range_keys: self.range_keys, bytes_per_s }
+    }
+
+    /// Whether replicas catch up as fast as real ones. Only then is a catch-up timed.
+    pub(crate) fn has_real_repair_speed(&self) -> bool {
+        let (own, real) = (self.sync(), SyncConfig::default());
+        own.range_keys >= real.range_keys && own.bytes_per_s >= real.bytes_per_s
+    }
+
     /// Options for a run without faults.
     #[expect(clippy::too_many_lines, reason = "it is one table")]
     pub fn calm(seed: u64) -> Self {

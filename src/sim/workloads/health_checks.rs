@@ -35,9 +35,6 @@ use crate::trace::excuses::{Cause, Reason};
 const REPORTED: &str = "HC1 health fails when requests do";
 const HIDDEN: Reason = Reason::delay("health missed a bad link, or a slow or damaged node");
 const QUIET: &str = "HC2 a healthy cluster raises no alarm";
-const BEHIND: Reason = Reason::delay("a lock stayed while tiny ranges slowed a catch-up");
-/// Comparisons with no more keys in a range are far slower than real ones.
-const TINY_RANGE_KEYS: u16 = 3;
 /// Time for a request and two probes of its log to time out, also between distant sites.
 const NOTICE_US: u64 = 10_000_000;
 const PAUSE_NOTICE_US: u64 = 1_000_000;
@@ -193,29 +190,25 @@ impl Probe {
             && io.hosts.lost_members(layout).next().is_none()
             && !is_converting(layout)
             && layout.extension.partitioning().closed.is_empty();
-        if is_calm {
+        if is_calm && (io.env.options.has_real_repair_speed() || !names_lagging_lock(io, health)) {
             io.env.books.judge("HC2 a healthy cluster served requests");
-            let cause = lock_behind_gap(io, health);
-            if health.expects_failures() && !io.env.books.excuse_keyless(BEHIND, cause) {
+            if health.expects_failures() {
                 io.truth.violate(QUIET, format!("n{} says: {}", self.via + 1, health.summary));
             }
         }
     }
 }
 
-/// The slow catch-up of the node whose overdue lock a health check reports.
-fn lock_behind_gap(io: &Io<'_>, health: &Readiness) -> Option<Cause> {
-    let place = io.hosts.iter().position(|host| {
+/// Whether a health check reports an overdue lock on a node that is still catching up.
+fn names_lagging_lock(io: &Io<'_>, health: &Readiness) -> bool {
+    io.hosts.iter().any(|host| {
         let has_gap = |id| {
             let replica = host.process.as_ref().and_then(|it| it.ready_replica(id));
             replica.is_some_and(|(_, clock)| clock.scattered() > 0)
         };
         health.summary.contains(&format!("lock is overdue on node {},", host.settings.name))
             && host.layout().is_some_and(|it| (0..it.partitions).map(PartitionId).any(has_gap))
-    })?;
-    let (since_us, now_us) = (io.truth.health.steady_since_us, io.env.now_us);
-    (io.env.options.range_keys <= TINY_RANGE_KEYS)
-        .then(|| Cause::new("tiny comparison ranges", since_us..=now_us).at(place))
+    })
 }
 
 /// A fault that fails requests without changing the status of any replica.

@@ -11,6 +11,7 @@ mod links;
 use bytes::Bytes;
 use peerage_core::cluster;
 use peerage_core::marks;
+use peerage_core::shard::SyncConfig;
 use peerage_core::store::{DiskError, DiskOp, IoId, ReadId};
 use peerage_core::time::Now;
 use rand::RngExt as _;
@@ -181,6 +182,7 @@ impl World {
             | SimEvent::Timeout { .. }
             | SimEvent::Fault(_)
             | SimEvent::Planned(_)
+            | SimEvent::RealRepairSpeed
             | SimEvent::Ask(_) => return None,
         };
         let needs_disk = matches!(event, SimEvent::Disk { .. } | SimEvent::Read { .. });
@@ -255,6 +257,7 @@ impl World {
                 self.with_clients(|clients, io| clients.json[client].on_timeout(io, operation));
             }
             SimEvent::Fault(fault) => _ = self.on_fault(fault),
+            SimEvent::RealRepairSpeed => self.set_repair_speed(SyncConfig::default()),
             SimEvent::Planned(planned) => self.on_planned(planned),
             SimEvent::Ask(operation) => self.with_clients(|all, io| all.submit(io, *operation)),
         }

@@ -125,7 +125,7 @@ impl Shard {
             latency: Latency::default(),
             health: NodeHealth::default(),
             requests,
-            repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards)),
+            repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards), sync.range_keys),
             turn_budget: TurnBudget::default(),
             counters: Counters::default(),
             spanning: SpanningCounts::default(),
@@ -142,7 +142,7 @@ impl Shard {
             pages: Pages::default(),
             reads: SharedReads::default(),
             anti_entropy: AntiEntropy::new(sync),
-            content_check: ContentCheck::new(sync.range_keys),
+            content_check: ContentCheck::default(),
             hints: Hints::new(hint_bytes.0 / u64::from(shards)),
             ring,
             consensus: Consensus::default(),
@@ -317,6 +317,10 @@ impl Shard {
     /// Returns and resets the number of client requests for keys that this node does not replicate.
     pub fn take_non_replica_requests(&mut self) -> u64 {
         mem::take(&mut self.shared.non_replica_requests)
+    }
+
+    pub(crate) fn set_range_keys(&mut self, keys: u16) {
+        self.shared.repairs.range_keys = keys;
     }
 
     pub(crate) fn set_repair_rate(&mut self, bytes_per_s: u64) {

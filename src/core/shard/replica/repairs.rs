@@ -28,10 +28,12 @@ pub(crate) struct RepairSchedule {
     /// Whether the next round has anything to do.
     pub(crate) is_awake: bool,
     pub(crate) rate_limit: RateLimit,
+    /// The most keys in a range that replicas compare.
+    pub(crate) range_keys: u16,
 }
 
 impl RepairSchedule {
-    pub(crate) fn new(bytes_per_s: u64) -> Self {
+    pub(crate) fn new(bytes_per_s: u64, range_keys: u16) -> Self {
         let (corrupt, refused, rate_limit) =
             (BTreeMap::new(), BTreeSet::new(), RateLimit::new(bytes_per_s));
         Self {
@@ -41,6 +43,7 @@ impl RepairSchedule {
             next_round: Mono(0),
             is_awake: false,
             rate_limit,
+            range_keys,
         }
     }
 

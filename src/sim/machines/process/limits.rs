@@ -1,5 +1,6 @@
 //! Changes the limits of a running process, as a reload of its settings does.
 
+use peerage_core::shard::SyncConfig;
 use peerage_core::turn::WorkerLimits;
 
 use super::{Effect, Process};
@@ -8,6 +9,13 @@ use super::{Effect, Process};
 const WHOLE_CACHE_MIB: usize = 256;
 
 impl Process {
+    pub(crate) fn set_repair_speed(&mut self, sync: SyncConfig, out: &mut Vec<Effect>) {
+        let bytes_per_s = sync.bytes_per_s / u64::from(self.setup.shards);
+        // A process that is still recovering has no workers yet.
+        self.setup.sync = sync;
+        self.with_workers(out, |worker| worker.set_repair_speed(sync.range_keys, bytes_per_s));
+    }
+
     /// The limits last until the process ends. Memory that a fault has filled stays full.
     pub(crate) fn reload(&mut self, memory_mib: u64, sync_kib_per_s: u64, out: &mut Vec<Effect>) {
         let memory_mib = usize::try_from(memory_mib).unwrap_or(usize::MAX);

@@ -5,7 +5,6 @@ use peerage_core::hash::Key;
 use super::{History, WriteId};
 use crate::trace::excuses::{Cause, Reason};
 
-pub(super) const EXPIRED_LOSER: Reason = Reason::anomaly("a loser expired with its winner");
 pub(super) const FORFEIT: Reason = Reason::loss("a forged context removed a value");
 const EMPTY_RETRY: Reason = Reason::anomaly("the copies of an empty retry counted for its write");
 const BOTH_PATHS: Reason = Reason::anomaly("a weak batch was a transaction, and its retry plain");
@@ -32,26 +31,5 @@ impl History {
         let cause = (write.is_weak && has_dot(true) && has_dot(false))
             .then(|| Cause::new("a retry at a weak level", write.began_us..=self.now_us));
         self.excuses.grant(BOTH_PATHS, Some(&write.key), cause)
-    }
-
-    /// Counts the values that the oracle has taken for deleted because of a concurrent write.
-    pub(crate) fn count_races(&mut self) {
-        let mut excuses = std::mem::take(&mut self.excuses);
-        for (key, facts) in &self.keys {
-            let Some(home) = facts.home else { continue };
-            let cause = |dot| {
-                let at_us = self.events.get(&(home, dot)).map_or(0, |event| event.at_us);
-                Cause::new("concurrent writes", at_us..=self.now_us)
-            };
-            // A loser that some write has replaced anyway needs no excuse. Nor does one from the
-            // log, which is never a sibling: the winner is ordered after it, and replaces it.
-            let loser = facts.loser_expiries_ms.iter().find(|&(dot, &at_ms)| {
-                at_ms <= self.highest_unix_ms
-                    && !facts.replaced.contains(dot)
-                    && !dot.actor.is_log()
-            });
-            excuses.grant(EXPIRED_LOSER, Some(key), loser.map(|(&dot, _)| cause(dot)));
-        }
-        self.excuses = excuses;
     }
 }

@@ -106,10 +106,6 @@ impl History {
             })
             .collect();
         for (dot, at_ms) in losers {
-            if let Some(facts) = self.keys.get_mut(key) {
-                let first_ms = facts.loser_expiries_ms.entry(dot).or_insert(at_ms);
-                *first_ms = at_ms.min(*first_ms);
-            }
             if at_ms <= self.unix_ms {
                 self.end((home, dot));
             } else {

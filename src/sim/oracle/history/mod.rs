@@ -168,8 +168,6 @@ struct Facts {
     notes_us: Vec<(Dot, u64)>,
     /// Whether the key has reached the limit on retry markers.
     was_crowded: bool,
-    /// When each loser expires with its winner.
-    loser_expiries_ms: BTreeMap<Dot, u64>,
     /// Events that have expired by some node's clock.
     over: Dots,
     /// When a strict read first left out each of those.

@@ -338,21 +338,6 @@ fn a_delete_covers_another_attempt_only_through_its_retry_marker() {
 }
 
 #[test]
-fn a_loser_counts_as_an_exemption_once_it_expires_with_its_winner() {
-    let (mut history, key) = two_writes(&[], Claim::Known);
-    let loser = Entry::register(dot(1 << 32, 1), Hlc(1), value(1));
-    let mut winner = Entry::register(dot(2, 1), Hlc(2), value(2));
-    // This path marks an overwrite.
-    (winner.expiry_ms, winner.path) = (100, Bytes::from_static(&[2]));
-    history.put(&key, &Object { entries: vec![winner, loser], ..Object::default() });
-    for (unix_ms, is_counted) in [(99, false), (100, true)] {
-        history.note_time(unix_ms);
-        history.count_races();
-        assert_eq!(history.excuses.iter().any(|it| it.0 == exemptions::EXPIRED_LOSER), is_counted);
-    }
-}
-
-#[test]
 fn only_the_loss_of_a_related_event_excuses_a_deleted_value() {
     for (lost, is_excused) in [(dot(1, 1), true), (dot(2, 1), false)] {
         let (mut history, key) = two_writes(&[], Claim::Known);

@@ -28,6 +28,7 @@ pub(crate) fn strike(world: &mut World) {
     }
     world.truth.history.checked_only = Some(STILL_CHECKED);
     world.env.options.disk_us = world.env.options.disk_us.min(DISK_US_MAX);
+    world.repair_as_in_scenario();
     let excuses = world.truth.history.excuses.clone();
     let mut registers = Registers::new(world);
     if lax_durability && world.truth.history.violations().is_empty() {

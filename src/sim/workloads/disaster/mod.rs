@@ -14,7 +14,7 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
-use crate::checks::{liveness, pages};
+use crate::checks::pages;
 use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Poll, Words, words};
 use crate::machines::Family;
@@ -55,15 +55,9 @@ pub(crate) fn strike(world: &mut World) {
     world.env.books.check("G3");
     world.env.options.disk_us = world.env.options.disk_us.min(DISK_US_MAX);
     match disaster.run(world) {
-        Ok(()) => pages::await_collection(world, copying_us(world)),
+        Ok(()) => pages::await_collection(world),
         Err(text) => world.truth.violate(WHOLE, format!("{text}: {}", world.hosts.states())),
     }
-}
-
-/// The time that tiny comparison ranges add to a catch-up and to the copies of a ring change.
-fn copying_us(world: &World) -> u64 {
-    let places: Vec<Place> = (0..world.hosts.len()).collect();
-    3 * liveness::comparison_us(world, &places)
 }
 
 impl Disaster {
@@ -117,11 +111,13 @@ impl Disaster {
     fn interrupt_catch_up(&mut self, world: &mut World) {
         let target = world.truth.ordered.undo_records + self.random.random_range(1..40);
         let end_us = world.env.now_us + RETURN_US;
+        world.repair_as_in_scenario();
         self.survivors.iter().for_each(|&place| world.start(place));
         while world.truth.ordered.undo_records < target && world.env.now_us < end_us {
             world.run_until(world.env.now_us + POLL_US / 10);
         }
         world.destroy(&self.victims);
+        world.repair_at_real_speed_soon();
     }
 
     /// A survivor may crash at about the time of its rollback.
@@ -165,7 +161,7 @@ impl Disaster {
         let start = [words(&format!("KV.CONSISTENCY LEVEL {level}")), words("MULTI")];
         let pipeline: Vec<Words> =
             start.into_iter().chain(commands).chain([words("EXEC")]).collect();
-        let end_us = world.env.now_us + PATIENCE_US + copying_us(world);
+        let end_us = world.env.now_us + PATIENCE_US;
         loop {
             match self.attempt(world, &pipeline) {
                 Some(Reply::Array(replies)) => return Ok(replies),

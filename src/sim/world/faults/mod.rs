@@ -13,6 +13,7 @@ mod planned;
 mod planner;
 mod process;
 mod reload;
+mod repair_speed;
 mod ring;
 mod sickness;
 pub(crate) mod sites;
@@ -69,6 +70,7 @@ impl World {
         // Events for paused nodes and slow disks were deferred until then. Let them run now, or
         // they would reach a healthy node late.
         self.lock_lifetimes.suspend_until(settled_us);
+        self.repair_at_real_speed_soon();
         self.run_until(settled_us);
     }
 

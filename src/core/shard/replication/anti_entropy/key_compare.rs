@@ -115,9 +115,7 @@ pub(crate) struct KeyCompareOp {
     is_bulk: bool,
     /// Whether this replica has a clock, so that the source can list just the values that it lacks.
     is_delta: bool,
-    /// The most keys in a range.
-    range_keys: u16,
-    /// The most keys in a listing without values.
+    /// The most keys in a listing without values, if that is less than a whole range.
     limit: u16,
     /// The keys that are being written straight from a listing, by request group.
     copying: BTreeMap<usize, Vec<Key>>,
@@ -212,9 +210,6 @@ impl KeyCompareOp {
         let is_transfer = matches!(scope, Scope::Transfer);
         let is_lost = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
         let is_bulk = is_transfer && is_lost;
-        let is_far = others.iter().any(|&node| !cx.view.is_near(node));
-        let range_keys =
-            anti_entropy.config.range_keys.min(if is_far { u16::MAX } else { NEAR_RANGE_KEYS });
         let comparing = Self {
             id: cx.operations.open(),
             partition,
@@ -227,8 +222,7 @@ impl KeyCompareOp {
             may_be_bulk: is_bulk,
             is_bulk,
             is_delta: only.is_none() && !is_lost,
-            range_keys,
-            limit: range_keys,
+            limit: u16::MAX,
             deadline: cx.now.mono,
             ..Self::default()
         };
@@ -379,7 +373,7 @@ impl KeyCompareOp {
             return;
         };
         let listed = source.keys();
-        self.limit = self.range_keys;
+        self.limit = u16::MAX;
         if !source.is_complete {
             // A resumed copy first passes the keys that are already here, and then meets missing
             // ones.
@@ -406,7 +400,7 @@ impl KeyCompareOp {
         self.is_bulk &= 4 * items.len() >= listed;
         // Large values make short ranges, and what the others list beyond a range is wasted.
         if (self.is_bulk || self.is_delta) && source.next == range_end {
-            self.limit = self.limit.min(u16::try_from(listed + listed / 8 + 1).unwrap_or(u16::MAX));
+            self.limit = u16::try_from(listed + listed / 8 + 1).unwrap_or(u16::MAX);
         }
         // A merge needs all the records that it replaces in memory at once.
         let keys_max = if self.is_delta { KEYS_MAX } else { usize::MAX };
@@ -473,7 +467,9 @@ impl KeyCompareOp {
             None => PageOf::Replica,
         };
         let values = index == SOURCE && (self.is_bulk || is_abridged);
-        let limit = if values { self.range_keys } else { self.limit };
+        let is_near = self.replicas[1..].iter().all(|&node| cx.view.is_near(node));
+        let range = cx.repairs.range_keys.min(if is_near { NEAR_RANGE_KEYS } else { u16::MAX });
+        let limit = if values { range } else { range.min(self.limit) };
         let scan = Scan { limit: limit.into(), ..full_page(BucketId(0), self.from, values) };
         let call = cx.operations.call(self.id, self.listing * REQUESTS_PER_GROUP + index);
         let message = if is_abridged {

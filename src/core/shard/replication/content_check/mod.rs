@@ -50,7 +50,6 @@ const PASS_PAUSE_MS: u64 = 3_000;
 pub(crate) struct ContentCheck {
     /// The pause between two ranges; `None` if the shell has not enabled the check.
     pub(crate) pause_ms: Option<u64>,
-    range_keys: u16,
     /// Where the next range begins; `None` until the walk has begun.
     cursor: Option<Token>,
     /// The hurried passes that are left, and where the last range of the current one began.
@@ -68,10 +67,6 @@ pub(crate) struct ContentCheck {
 }
 
 impl ContentCheck {
-    pub(crate) fn new(range_keys: u16) -> Self {
-        Self { range_keys: range_keys.min(CONTENT_CHECK_KEYS_MAX), ..Self::default() }
-    }
-
     /// Begins the walk once there are other nodes.
     pub(crate) fn on_view(&mut self, cx: &mut Context<'_>) {
         if let (Some(pause_ms), None) = (self.pause_ms, self.cursor)
@@ -133,7 +128,8 @@ impl ContentCheck {
         let mut order = ids().filter(|&id| id >= current).chain(ids());
         let (partition, peer) = order.find_map(|id| Some((id, next_holder(cx, id)?)))?;
         let start = if partition == current { cursor } else { partition.tokens(partitions).0 };
-        Some((KeyRange { partition, start, end: None, limit: self.range_keys }, peer))
+        let limit = cx.repairs.range_keys.min(CONTENT_CHECK_KEYS_MAX);
+        Some((KeyRange { partition, start, end: None, limit }, peer))
     }
 
     /// Sets the cursor to the end of a range. A range that cannot be checked waits for the next
