@@ -31,6 +31,8 @@ const ERROR_SHARE: isize = 5;
 const POLL: Duration = Duration::from_millis(100);
 /// The commands that are sent before their replies are read.
 const PIPELINE: usize = 100;
+/// And their bytes. The nodes keep buffers of that size, which must stay far below the noise.
+const PIPELINE_BYTES: usize = 64 * 1024;
 
 /// A name, the smaller size, and what to do for a range of numbers.
 type Family = (&'static str, usize, fn(&mut Cluster, Range<usize>));
@@ -137,11 +139,17 @@ fn the_unaccounted_heap_does_not_grow_with_any_workload() {
     assert!(failed.is_empty(), "the unaccounted heap grows with {failed:?}");
 }
 
-fn is_accounted(&(name, size, run): &Family) -> bool {
+/// A buffer may grow once, at any size. What grows with the size does so again when that doubles.
+fn is_accounted(family @ &(_, size, run): &Family) -> bool {
     let mut cluster = Cluster::start();
     run(&mut cluster, 0..size);
+    let steps = [size..FACTOR * size, FACTOR * size..2 * FACTOR * size];
+    steps.into_iter().any(|step| is_step_accounted(&mut cluster, family, step))
+}
+
+fn is_step_accounted(cluster: &mut Cluster, &(name, _, run): &Family, step: Range<usize>) -> bool {
     let small = cluster.settled_heap();
-    run(&mut cluster, size..FACTOR * size);
+    run(cluster, step);
     let (mut large, deadline) = (cluster.settled_heap(), now() + TIMEOUT / 4);
     let holds = |large: Heap| {
         let error_bytes = (large.estimated - small.estimated).max(0) / ERROR_SHARE;
@@ -270,8 +278,9 @@ impl Drop for Cluster {
 }
 
 fn pipeline(stream: &TcpStream, all: Range<usize>, commands: impl Fn(usize) -> String) {
-    for first in all.clone().step_by(PIPELINE) {
-        let lines: Vec<_> = (first..all.end.min(first + PIPELINE)).map(&commands).collect();
+    let count = (PIPELINE_BYTES / commands(all.start).len()).clamp(1, PIPELINE);
+    for first in all.clone().step_by(count) {
+        let lines: Vec<_> = (first..all.end.min(first + count)).map(&commands).collect();
         let lines = lines.join("\r\n");
         exchange(stream, &lines, lines.lines().count());
     }

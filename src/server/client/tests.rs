@@ -662,7 +662,7 @@ fn a_command_that_names_its_connections_looks_at_no_others() {
     ] {
         let mut harness = Harness::new(0);
         harness.say(&format!("{line}\r\n"));
-        let query = harness.client.clients_call().and_then(wire::ClientsCall::take_query).unwrap();
+        let query = harness.client.clients_call().and_then(ClientsCall::take_query).unwrap();
         assert_eq!(slab.candidates(&query, 1).len(), count, "{line}");
     }
 }
