@@ -2,7 +2,9 @@
 //! that the nodes have not charged to their budgets must not grow with the size.
 //!
 //! `PEERAGE_FAMILY` selects one family. This is a single test, because the allocator counts for the
-//! whole process.
+//! whole process. All families take minutes, so they run from the medium size on.
+//!
+//! The family "large results" still fails: a `GETDEL` of a large value leaves uncharged memory.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
@@ -134,6 +136,9 @@ struct Heap {
 #[test]
 fn the_unaccounted_heap_does_not_grow_with_any_workload() {
     let chosen = std::env::var("PEERAGE_FAMILY").ok();
+    if chosen.is_none() && harness::skip_if_small() {
+        return;
+    }
     let families = FAMILIES.iter().filter(|it| chosen.as_ref().is_none_or(|name| name == it.0));
     let failed: Vec<_> = families.filter(|it| !is_accounted(it)).map(|it| it.0).collect();
     assert!(failed.is_empty(), "the unaccounted heap grows with {failed:?}");
