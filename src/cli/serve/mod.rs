@@ -67,7 +67,13 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "BYTES", env = "PEERAGE_COLLECTION_PAGE_BYTES", hide = true)]
     collection_page_bytes: Option<u16>,
     /// For tests: memory of the budget that keys may not use, so that a few of them fill the node
-    #[arg(long, value_name = "MIB", default_value_t = 0, hide = true)]
+    #[arg(
+        long,
+        value_name = "MIB",
+        env = "PEERAGE_WITHHELD_MIB",
+        default_value_t = 0,
+        hide = true
+    )]
     withheld_mib: u16,
 }
 
