@@ -1,7 +1,8 @@
-//! Isolates a transaction on several keys of one partition from plain writes, with no extra round.
+//! Isolates a command on several keys of one partition from plain writes, with no extra round.
 //!
 //! A plain write that a round has missed is ordered after it. If that write were acknowledged
-//! before the round is decided, its client could go on to read the old value of another key. So
+//! before the round is decided, its client could go on to read the old value of another key, or
+//! write one that a replica has yet to read for the round. So
 //! such a round has a *guard*: a replica locks the round's keys, as for an intent, before it
 //! answers the majority read or checks the offer, and the leader does so from its own read on.
 //! These replicas are a majority. Every quorum write therefore reaches one of them in time to be
@@ -35,16 +36,11 @@ use crate::shard::protocol::consensus::{Body, GuardId, Job, KeyBasis, LogEntry, 
 const EXPIRING: [&str; 7] =
     ["set", "getex", "restore", "expire", "pexpire", "expireat", "pexpireat"];
 
-/// Whether a task is a transaction or batch of several keys, of which plain writes can reach some.
+/// Whether a task is a command on several keys, of which plain writes can reach some.
 #[inline]
 pub(super) fn is_needed(env: &Env<'_, '_>, task: &Task) -> bool {
-    let keys = match task.command() {
-        Some(Command::Transaction(transaction)) => transaction.keys.len(),
-        Some(Command::SetMany { items }) => items.len(),
-        Some(Command::DeleteMany { keys }) => keys.len(),
-        Some(_) | None => 0,
-    };
-    keys > 1 && meets_plain_writes(env, task)
+    task.command().is_some_and(|command| command.key_iter().nth(1).is_some())
+        && meets_plain_writes(env, task)
 }
 
 /// Whether a task may delete a key that plain writes can reach.
