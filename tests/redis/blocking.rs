@@ -146,6 +146,25 @@ fn nothing_is_popped_for_a_client_that_has_gone() {
 }
 
 #[test]
+fn a_key_of_another_type_does_not_end_the_wait() {
+    let nodes = cluster(3, 1);
+    let mut writer = nodes[0].resp();
+    let mut ranked = block(&nodes[1], "k", "BZPOPMIN k 0");
+    let mut reader = block(&nodes[2], "k", "XREAD BLOCK 0 STREAMS k $");
+    let mut listed = block(&nodes[2], "k", "BLPOP k 0");
+    assert_eq!(replies(&mut writer, "SADD k a | DEL k | RPUSH k b"), "1 | 1 | 1");
+    assert_eq!(text(&listed.reply()), "[k b]");
+    assert_eq!(replies(&mut writer, "ZADD k 1 c"), "1");
+    assert_eq!(text(&ranked.reply()), "[k c 1]");
+    assert_eq!(replies(&mut writer, "XADD k 1-1 f v"), "1-1");
+    assert_eq!(text(&reader.reply()), "[[k [[1-1 [f v]]]]]");
+    // This wait outlasts a renewal.
+    let mut late = block(&nodes[1], "a b", "BLPOP a b 4");
+    assert_eq!(replies(&mut writer, "SET a text"), "OK");
+    assert_eq!(text(&late.reply()), "nil");
+}
+
+#[test]
 fn a_timeout_gives_null_and_later_commands_wait_for_it() {
     let nodes = cluster(1, 2);
     let mut client = nodes[0].resp();

@@ -12,8 +12,8 @@
 //!
 //! * A wait survives a new leader or ring. After a lost wake-up, the client notices the write at
 //!   its next renewal.
-//! * A key that changes its type ends the wait with `WRONGTYPE`; after a plain `SET`, at the next
-//!   renewal.
+//! * A key that gets another type does not end the wait, except that of `XREADGROUP`, whose group
+//!   is then gone. After a plain `SET`, that client notices at its next renewal.
 //! * A graceful stop, a revoked token or too many queued commands end it as a timeout does.
 //! * A blocking command takes no request id. After an unknown outcome the element may have been
 //!   popped; `BLMOVE` and consumer groups lose nothing then.
@@ -27,8 +27,9 @@ use super::eval::Keyspace;
 use super::eval::streams::reads::{ReadRequest, last_id};
 use super::{Arguments, Value, numbers};
 use crate::api::Fault;
+use crate::api::collection::Kind;
 use crate::api::transaction::{Statement, Transaction, Wait};
-use crate::hash::Token;
+use crate::hash::{Key, Token};
 
 /// The shape of a blocking command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,8 +134,8 @@ fn tokens_of<'a>(
 pub(crate) struct Awaited {
     /// The keys whose change may end the wait.
     pub(crate) tokens: Vec<Token>,
-    /// Whether it takes nothing from other waiting clients, so that every write wakes it.
-    pub(crate) is_reader: bool,
+    /// The type that one of them must have.
+    pub(crate) kind: Kind,
     /// Whether it keeps its turn among woken clients. XREAD competes with nobody.
     pub(crate) is_ordered: bool,
     pub(crate) takes: Option<Takes>,
@@ -144,16 +145,41 @@ impl Awaited {
     pub(crate) fn of(transaction: &Transaction) -> Result<Self, Fault> {
         let arguments = Arguments::of(&transaction.statements[0], transaction.bucket);
         let command = commands::find(arguments.at(0)).expect("a blocking command is in the table");
-        let keys = command.key_indexes(arguments).map(|index| arguments.key(index));
-        let mut tokens = keys.map(|key| Ok(key?.token)).collect::<Result<Vec<_>, Fault>>()?;
-        if command.blocks == Some(Blocks::Move) {
-            // Only the source can end the wait.
-            tokens.truncate(1);
-        }
-        let is_reader = command.blocks == Some(Blocks::Stream);
+        let tokens = awaited_keys(command, arguments).map(|key| Ok(key?.token));
+        let tokens = tokens.collect::<Result<_, Fault>>()?;
         let takes = Takes::of(command, arguments);
-        Ok(Self { tokens, is_reader, is_ordered: command.name != "xread", takes })
+        Ok(Self { tokens, kind: awaited_kind(takes), is_ordered: command.name != "xread", takes })
     }
+}
+
+fn awaited_keys<'a>(
+    command: &Command,
+    arguments: Arguments<'a>,
+) -> impl Iterator<Item = Result<Key, Fault>> + use<'a> {
+    // Only the source of a move can end the wait.
+    let count = if command.blocks == Some(Blocks::Move) { 1 } else { usize::MAX };
+    command.key_indexes(arguments).take(count).map(move |index| arguments.key(index))
+}
+
+fn awaited_kind(takes: Option<Takes>) -> Kind {
+    match takes {
+        Some(Takes::Head | Takes::Tail) => Kind::List,
+        Some(Takes::Members) => Kind::SortedSet,
+        Some(Takes::Entries) | None => Kind::Stream,
+    }
+}
+
+/// Whether a client that is already blocked stays so without running its command, because none of
+/// its keys has the type that it waits for.
+pub(super) fn stays_blocked(
+    keyspace: &mut Keyspace<'_>,
+    command: &Command,
+    arguments: Arguments<'_>,
+) -> bool {
+    let takes = Takes::of(command, arguments);
+    let mut keys = awaited_keys(command, arguments).flatten();
+    takes != Some(Takes::Entries)
+        && !keys.any(|key| keyspace.kind(&key) == Some(awaited_kind(takes)))
 }
 
 /// The wait that a command asks for. One with a bad timeout has none; its handler reports that.

@@ -40,7 +40,7 @@ pub use protocol::confirm::Confirmation;
 pub use protocol::consensus::Envelope;
 pub(crate) use protocol::consensus::{
     Abridged, Append, Ballot, Basis, Body, Done, EntryId, FollowerProgress, Head, Job, KeyBasis,
-    KeyRead, LogEntry, Phase, RetryName, Task, VoterStatus, Window,
+    KeyRead, LogEntry, Phase, Resource, RetryName, Task, VoterStatus, Window,
 };
 pub use protocol::content_check::ContentMessage;
 pub use protocol::ledger::Ledger;

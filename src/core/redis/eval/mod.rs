@@ -170,7 +170,10 @@ fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
         let command = commands::find(arguments.at(0)).ok_or_else(|| unknown(arguments))?;
         keyspace.statement = results.len();
         keyspace.cached_script.clone_from(&statement.script);
-        let result = if bulk::is_bulk(command, transaction) {
+        let has_waited = transaction.wait.is_some_and(|wait| wait.began.is_some());
+        let result = if has_waited && blocking::stays_blocked(keyspace, command, arguments) {
+            Ok(Value::Null)
+        } else if bulk::is_bulk(command, transaction) {
             keyspace.run_in_bulk(|keyspace| run_command(keyspace, command, arguments))
         } else {
             run_command(keyspace, command, arguments)

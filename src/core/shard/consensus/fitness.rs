@@ -5,6 +5,7 @@
 //! if no other replica will.
 
 use super::env::Env;
+use crate::shard::protocol::consensus::Resource;
 use crate::shard::replica::{Condition, Duty};
 use crate::time::Mono;
 
@@ -35,6 +36,12 @@ impl Env<'_, '_> {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        !self.cx.may(Duty::StoreValues)
+        self.full().is_some()
+    }
+
+    /// What keeps this replica from storing new values.
+    pub(super) fn full(&self) -> Option<Resource> {
+        let condition = self.cx.obstacle(Duty::StoreValues)?;
+        Some(if condition == Condition::MemoryFull { Resource::Memory } else { Resource::Disk })
     }
 }

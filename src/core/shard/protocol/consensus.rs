@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::owners::OwnerMessage;
 use super::steps::Step;
 use super::{CallId, Copies, ReplicaItem, Route};
-use crate::api::transaction::Arrival;
+use crate::api::collection::Kind;
+use crate::api::transaction::{Arrival, Wait};
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Actor, Dot, Dots, NodeId, Object, PartitionClock, RoundId, VersionVector};
 use crate::hash::{Fingerprint, HashedKey, Key, PartitionId, Token};
@@ -239,8 +240,10 @@ pub(crate) struct Registration {
     /// How long the registration is of use, in milliseconds.
     pub(crate) lease_ms: u32,
     pub(crate) tokens: Vec<Token>,
-    /// Whether the client reads a stream, and so is woken by every write.
-    pub(crate) is_reader: bool,
+    /// The type that the client waits for. Every write wakes one that reads a stream.
+    pub(crate) kind: Kind,
+    /// Whether an earlier attempt has found nothing.
+    pub(crate) has_waited: bool,
     /// Whether the client is served in the order of `since` when several clients are woken.
     pub(crate) is_ordered: bool,
     /// Set if the commands that do not block must wait for the client too, once it is woken.
@@ -301,6 +304,13 @@ pub(crate) enum Phase {
     Decided,
 }
 
+/// What a replica needs in order to store new values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Resource {
+    Disk,
+    Memory,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FollowerProgress {
     pub(crate) ballot: Ballot,
@@ -310,7 +320,7 @@ pub(crate) struct FollowerProgress {
     pub(crate) accepted: Option<u64>,
     /// Every dot of the log up to this number is applied and durable.
     pub(crate) applied: u64,
-    pub(crate) is_full: bool,
+    pub(crate) full: Option<Resource>,
     /// Set if the replica lacks decided writes, so that the leader sends them.
     pub(crate) clock: Option<Box<PartitionClock>>,
     /// The answer to a read: one object for each key, without the values that the leader holds.
@@ -329,6 +339,13 @@ pub(crate) enum VoterStatus {
     /// The replica is starting or being rebuilt.
     #[default]
     NotReady,
+}
+
+impl Registration {
+    /// The wait as a leader knows it. Only the coordinator times it.
+    pub(crate) fn wait(&self) -> Wait {
+        Wait { timeout_ms: 0, began: self.has_waited.then_some((0, self.since)) }
+    }
 }
 
 impl Ballot {

@@ -33,6 +33,7 @@ pub(crate) fn describe_refusal(why: Nack) -> &'static str {
     match why {
         Nack::Overloaded => "is overloaded",
         Nack::DiskFull => "has a full disk",
+        Nack::MemoryFull => "has no memory for more keys",
         Nack::Rebuilding => "is starting, or has lost data that is not repaired yet",
         Nack::CorruptRecord => "has a corrupt record that the request needs",
         Nack::Outranked(_) => "has a later write of the key",

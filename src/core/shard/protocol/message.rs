@@ -485,6 +485,8 @@ pub enum Nack {
     Overloaded,
     /// The disk is full.
     DiskFull,
+    /// There is no memory for another key.
+    MemoryFull,
     /// The partition is being rebuilt after corruption, or its node is still starting.
     Rebuilding,
     /// The receiver does not own the partition according to its layout.

@@ -145,6 +145,7 @@ impl ShardView {
         match why {
             Nack::Overloaded => overloaded("too many requests are waiting for the disk"),
             Nack::DiskFull | Nack::HintsFull => Fault::DiskFull,
+            Nack::MemoryFull => Fault::OutOfMemory,
             Nack::Expired => Fault::TimedOut,
             Nack::Stopping => Fault::ShuttingDown,
             Nack::Rebuilding

@@ -237,7 +237,8 @@ impl Draw {
     }
 
     fn nack(&mut self) -> Nack {
-        const NACKS: [Nack; 11] = [
+        const NACKS: [Nack; 12] = [
+            Nack::MemoryFull,
             Nack::Overloaded,
             Nack::DiskFull,
             Nack::Rebuilding,

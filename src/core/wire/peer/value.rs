@@ -685,6 +685,7 @@ fn number_of(nack: Nack) -> u8 {
         Nack::Locked => 9,
         Nack::CorruptRecord => 10,
         Nack::Outranked(_) => 11,
+        Nack::MemoryFull => 12,
     }
 }
 
@@ -701,6 +702,7 @@ fn take_nack(number: u8, reader: &mut Reader) -> Option<Nack> {
         9 => Some(Nack::Locked),
         10 => Some(Nack::CorruptRecord),
         11 => Some(Nack::Outranked(Hlc(reader.u64()?))),
+        12 => Some(Nack::MemoryFull),
         _ => None,
     }
 }

@@ -386,6 +386,10 @@ impl<'k> Keyspace<'k> {
         self.read(key).stored.as_ref()
     }
 
+    pub(in crate::redis) fn kind(&mut self, key: &Key) -> Option<Kind> {
+        self.get(key).map(Stored::kind)
+    }
+
     pub(crate) fn exists(&mut self, key: &Key) -> bool {
         self.get(key).is_some()
     }

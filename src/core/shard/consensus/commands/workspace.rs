@@ -204,11 +204,11 @@ impl Workspace {
         self.layout.as_deref().is_some_and(|layout| layout.orders_writes(key))
     }
 
-    /// The number of elements that blocked clients can take from a key.
-    pub(crate) fn poppable(&self, key: &Key) -> usize {
+    /// The type of a key from which blocked clients can take elements, and how many it has.
+    pub(crate) fn poppable(&self, key: &Key) -> Option<(Kind, usize)> {
         let value =
             self.value(key).filter(|entry| matches!(Kind::of(entry), Kind::List | Kind::SortedSet));
-        value.and_then(collection::length).unwrap_or(0)
+        value.and_then(|entry| Some((Kind::of(entry), collection::length(entry)?)))
     }
 
     /// The environment of the next command.

@@ -335,7 +335,7 @@ impl Follower {
             status,
             accepted: vote.map(|(_, entry)| entry.head.id.index),
             applied: safely_applied(env, latest.head.last.actor),
-            is_full: env.is_full(),
+            full: env.full(),
             clock: is_behind.then(|| Box::new(env.owned().clock().clone())),
             objects: objects.map(Box::new),
         };

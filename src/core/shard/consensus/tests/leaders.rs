@@ -101,6 +101,17 @@ fn without_any_room_the_log_still_deletes_and_memory_is_not_needed_for_a_ttl() {
 }
 
 #[test]
+fn a_leader_names_memory_if_that_is_what_its_peers_lack() {
+    let mut world = settled_world(1);
+    for node in [0, 2] {
+        world.table(node, &counter()).out_of_memory = true;
+    }
+    world.call(1, increment());
+    pass(&mut world, 1);
+    assert_eq!(world.call(1, increment()), Reply::Fault(Fault::OutOfMemory));
+}
+
+#[test]
 fn a_full_leader_learns_that_a_second_replica_has_room_again() {
     for seed in 0..8 {
         let mut world = settled_world(seed);

@@ -147,7 +147,7 @@ impl BlockingOp {
         self: Box<Self>,
         cx: &mut Context<'_>,
         transaction: Transaction,
-        Awaited { tokens, is_reader, is_ordered, takes }: Awaited,
+        Awaited { tokens, kind, is_ordered, takes }: Awaited,
     ) -> Next<Self> {
         let now = cx.now.mono;
         let origin = cx.origin_of(self.id, ATTEMPT);
@@ -157,7 +157,8 @@ impl BlockingOp {
             since: self.began.1,
             lease_ms: left_ms.min(self.timeout().left_ms(now)),
             tokens,
-            is_reader,
+            kind,
+            has_waited: self.has_waited,
             is_ordered,
             takes: takes.filter(|_| Demand::of_write(&self.request).keeps_redis_order()),
             group: None,

@@ -857,7 +857,8 @@ fn check_duplicates(items: &[Item]) -> Result<(), Fault> {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the caller has matched the operation")]
 fn nack(fault: &Fault) -> Nack {
     match fault {
-        Fault::Overloaded { .. } | Fault::OutOfMemory => Nack::Overloaded,
+        Fault::Overloaded { .. } => Nack::Overloaded,
+        Fault::OutOfMemory => Nack::MemoryFull,
         Fault::DiskFull => Nack::DiskFull,
         Fault::KeyInUse => Nack::Outranked(Hlc::default()),
         Fault::Damaged { .. } => Nack::CorruptRecord,

@@ -474,7 +474,7 @@ fn check_merge(
         owned.missed = Some((dot, from));
     }
     sometimes!("a full disk refused a replicated write", lacks_space);
-    Err(if lacks_space { Nack::DiskFull } else { Nack::Overloaded })
+    Err(if lacks_space { Nack::DiskFull } else { Nack::MemoryFull })
 }
 
 fn stored_objects(

@@ -14,7 +14,7 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
     Abridged, Append, Basis, Body, Done, EntryId, Envelope, FollowerProgress, Head, Job, KeyBasis,
-    KeyRead, LogEntry, Phase, RetryName, Stamp, Task, VoterStatus, Window, pack,
+    KeyRead, LogEntry, Phase, Resource, RetryName, Stamp, Task, VoterStatus, Window, pack,
 };
 use crate::time::Hlc;
 
@@ -79,12 +79,12 @@ pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
             status: VoterStatus::Voter,
             accepted,
             applied,
-            is_full,
+            full,
             clock: None,
             objects,
         }) => {
             out.put(&VOTE).put(ballot).put(serial).put(accepted).put(applied);
-            out.put(is_full).put(objects);
+            out.put(full).put(objects);
         }
         Body::Decided(id) => {
             out.put(&DECIDED).put(id);
@@ -136,7 +136,7 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
                 status: VoterStatus::Voter,
                 accepted: input.take(),
                 applied: input.take(),
-                is_full: input.take(),
+                full: input.take(),
                 clock: None,
                 objects: input.take(),
             };
@@ -368,6 +368,16 @@ impl Field for VersionVector {
             vector.raise_to(input.take());
         }
         vector
+    }
+}
+
+impl Field for Resource {
+    fn put(&self, out: &mut Encoder) {
+        out.put(&(*self == Self::Memory));
+    }
+
+    fn take(input: &mut Decoder<'_>) -> Self {
+        if input.take() { Self::Memory } else { Self::Disk }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::limits::SCRIPT_RESULT_DEPTH_MAX;
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
     Abridged, Append, Ballot, Basis, Body, Done, EntryId, FollowerProgress, Head, Job, KeyBasis,
-    LogEntry, Phase, Task, VoterStatus, Window,
+    LogEntry, Phase, Resource, Task, VoterStatus, Window,
 };
 use crate::time::Hlc;
 
@@ -81,7 +81,7 @@ pub(in crate::wire::peer) fn samples(number: u64, value: &Bytes) -> Vec<Message>
         status: VoterStatus::Voter,
         accepted: Some(number),
         applied: 13,
-        is_full: true,
+        full: Some(Resource::Memory),
         clock: None,
         objects: Some(Box::new((14, vec![object]))),
     };

@@ -263,7 +263,7 @@ impl Proposer {
             status: VoterStatus::Voter,
             accepted: Some(index),
             applied: env.owned().clock().base_of(actor),
-            is_full: env.is_full(),
+            full: env.full(),
             clock: None,
             objects: None,
         };

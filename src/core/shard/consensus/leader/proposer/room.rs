@@ -9,7 +9,7 @@ use crate::shard::consensus::commands::Room;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::protocol::byte;
-use crate::shard::protocol::consensus::LogEntry;
+use crate::shard::protocol::consensus::{LogEntry, Resource};
 
 /// How long gossip may take to report a full node, in milliseconds.
 const FULL_ANSWER_MS: u64 = 2_000;
@@ -20,17 +20,14 @@ impl Term {
             return Room::default();
         }
         let reached = || env.quorums.members().filter(|&node| env.cx.view.reaches(node));
-        let is_quorum_full =
-            !self.has_quorum_with(env, |_| true) && reached().any(|node| self.is_full(env, node));
-        let refusal = if env.cx.table.is_full() {
-            Some(Fault::DiskFull)
-        } else if env.cx.table.is_out_of_memory() {
-            Some(Fault::OutOfMemory)
-        } else {
-            is_quorum_full.then_some(Fault::DiskFull)
-        };
+        let of_peer = reached().find_map(|node| self.full(env, node));
+        let of_quorum = of_peer.filter(|_| !self.has_quorum_with(env, |_| true));
+        let refusal = env.full().or(of_quorum).map(|resource| match resource {
+            Resource::Disk => Fault::DiskFull,
+            Resource::Memory => Fault::OutOfMemory,
+        });
         let headrooms = reached().filter_map(|node| self.headroom(env, node));
-        let headroom = if is_quorum_full {
+        let headroom = if of_quorum.is_some() {
             headrooms.min()
         } else if self.has_quorum_with(env, |_| false) {
             None
@@ -114,12 +111,16 @@ impl Term {
             && self.headroom(env, node).is_none_or(suffices)
     }
 
-    /// A lone leader sends itself no messages, so its own last answer may be old.
     pub(crate) fn is_full(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
+        self.full(env, node).is_some()
+    }
+
+    /// A lone leader sends itself no messages, so its own last answer may be old.
+    fn full(&self, env: &Env<'_, '_>, node: NodeId) -> Option<Resource> {
         if node == env.me {
-            env.is_full()
+            env.full()
         } else {
-            self.member(node).is_full && !self.has_made_room(env, node)
+            self.member(node).full.filter(|_| !self.has_made_room(env, node))
         }
     }
 
@@ -133,7 +134,7 @@ impl Term {
     /// Whether gossip contradicts a replica's old answer that it is full. Idle logs hear nothing.
     fn has_made_room(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
         let member = self.member(node);
-        member.is_full
+        member.full.is_some()
             && member.heard.is_some_and(|heard| env.now().ms_since(heard) >= FULL_ANSWER_MS)
             && !env.cx.view.full.contains(&node)
     }

@@ -14,7 +14,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::protocol::consensus::{
-    Ballot, EntryId, FollowerProgress, Head, LogEntry, VoterStatus,
+    Ballot, EntryId, FollowerProgress, Head, LogEntry, Resource, VoterStatus,
 };
 use crate::time::Mono;
 
@@ -40,7 +40,7 @@ pub(crate) struct Member {
     pub(crate) confirmed: u64,
     pub(crate) accepted: Option<u64>,
     pub(crate) applied: u64,
-    pub(crate) is_full: bool,
+    pub(crate) full: Option<Resource>,
     /// The headroom of the replica's disk, or `None` if there is plenty.
     pub(super) headroom: Option<usize>,
     pub(crate) heard: Option<Mono>,
@@ -61,7 +61,7 @@ impl Member {
         confirmed: 0,
         accepted: None,
         applied: 0,
-        is_full: false,
+        full: None,
         headroom: None,
         heard: None,
         skipped: 0,
@@ -107,7 +107,7 @@ impl Term {
         let member = self.member_mut(from);
         if progress.serial >= member.answered {
             member.answered = progress.serial;
-            (member.status, member.is_full) = (progress.status, progress.is_full);
+            (member.status, member.full) = (progress.status, progress.full);
             member.headroom = headroom;
         }
         member.accepted = member.accepted.max(progress.accepted);
@@ -207,7 +207,7 @@ impl Term {
 
     /// Whether some replica was last short of room. Only an answer shows that it has room again.
     pub(crate) fn is_short_of_room(&self) -> bool {
-        self.members.iter().any(|(_, member)| member.is_full || member.headroom.is_some())
+        self.members.iter().any(|(_, member)| member.full.is_some() || member.headroom.is_some())
     }
 
     /// Limits the next broadcast to the majority that answered broadcast `serial` first, if any.

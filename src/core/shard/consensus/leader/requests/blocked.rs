@@ -15,6 +15,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::collection::Kind;
 use crate::api::transaction::Arrival;
 use crate::causality::NodeId;
 use crate::hash::Token;
@@ -43,7 +44,8 @@ enum Role {
     Reader,
     /// A consumer of the group whose name has this hash.
     Consumer(u64),
-    Taker,
+    ListTaker,
+    MemberTaker,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -195,7 +197,12 @@ impl BlockedClients {
 
     /// Whether the client that a write would wake first takes this part of a key.
     pub(crate) fn is_awaited(&self, (token, takes): (Token, Takes), now: Mono) -> bool {
-        let first = (token, Role::Consumer(0), Arrival::FIRST, NodeId([0; 16]));
+        let role = match takes {
+            Takes::Entries => Role::Consumer(0),
+            Takes::Head | Takes::Tail => Role::ListTaker,
+            Takes::Members => Role::MemberTaker,
+        };
+        let first = (token, role, Arrival::FIRST, NodeId([0; 16]));
         let mut all = self.registrations.range(first..).take_while(|(place, _)| place.0 == token);
         all.find(|(_, sleeper)| sleeper.until > now).is_some_and(|(_, it)| it.takes == Some(takes))
     }
@@ -216,8 +223,8 @@ impl BlockedClients {
         self.coming.end_turns(now);
     }
 
-    /// Handles a write that leaves a key with `elements` elements for clients to take.
-    pub(crate) fn on_write(&mut self, token: Token, elements: usize, now: Mono) {
+    /// Handles a write that may leave a list or a sorted set with so many elements.
+    pub(crate) fn on_write(&mut self, token: Token, left: Option<(Kind, usize)>, now: Mono) {
         if planted(Bug::WriteWakesNobody) {
             return;
         }
@@ -228,18 +235,19 @@ impl BlockedClients {
             self.wake_for((token, group), 1, ESCALATION, 0, now);
             role = group;
         }
-        let to = (token, Role::Taker);
-        let before = self.unclaimed.remove(to).map_or(0, |reminder| reminder.elements);
-        if elements > 0 {
-            let coming = self.coming.takers.get(&(token, ())).copied().unwrap_or(0);
-            let count = elements.saturating_sub(before.min(coming));
-            self.wake_for(to, count, ESCALATION, elements, now);
+        for (kind, role) in [(Kind::List, Role::ListTaker), (Kind::SortedSet, Role::MemberTaker)] {
+            let before = self.unclaimed.remove((token, role)).map_or(0, |it| it.elements);
+            if let Some((_, elements)) = left.filter(|left| left.0 == kind) {
+                let coming = self.coming.takers.get(&(token, ())).copied().unwrap_or(0);
+                let count = elements.saturating_sub(before.min(coming));
+                self.wake_for((token, role), count, ESCALATION, elements, now);
+            }
         }
     }
 
     fn group_after(&self, token: Token, role: Role) -> Option<Role> {
         let later = (token, role, Arrival::LAST, NodeId([u8::MAX; 16]))
-            ..(token, Role::Taker, Arrival::FIRST, NodeId([0; 16]));
+            ..(token, Role::ListTaker, Arrival::FIRST, NodeId([0; 16]));
         self.registrations.range(later).map(|(place, _)| place.1).find(|next| *next > role)
     }
 
@@ -302,7 +310,7 @@ impl BlockedClients {
             .filter(|(_, sleeper)| sleeper.until > now);
         for ((.., since, node), sleeper) in live.take(count) {
             self.woken.push((node, sleeper.call));
-            if role == Role::Taker {
+            if role >= Role::ListTaker {
                 self.coming.set((token, since, node), Some((end, Some(()))));
             }
             if sleeper.is_ordered {
@@ -358,10 +366,12 @@ impl<T: Copy + Ord> Line<T> {
 
 impl Role {
     fn of(registration: &Registration) -> Self {
-        if registration.is_reader {
+        if registration.kind == Kind::Stream {
             registration.group.map_or(Self::Reader, Self::Consumer)
+        } else if registration.kind == Kind::SortedSet {
+            Self::MemberTaker
         } else {
-            Self::Taker
+            Self::ListTaker
         }
     }
 }
@@ -378,10 +388,15 @@ mod tests {
     /// Clients that began to wait at these times, each of which is its call id too.
     fn waiting(times: impl IntoIterator<Item = u64>, is_reader: bool) -> BlockedClients {
         let mut clients = BlockedClients::default();
+        let kind = if is_reader { Kind::Stream } else { Kind::List };
         for time in times {
-            clients.register(NODE, &Registration { is_reader, ..client(time) }, Mono(0));
+            clients.register(NODE, &Registration { kind, ..client(time) }, Mono(0));
         }
         clients
+    }
+
+    fn list(elements: usize) -> Option<(Kind, usize)> {
+        (elements > 0).then_some((Kind::List, elements))
     }
 
     fn client(time: u64) -> Registration {
@@ -393,7 +408,8 @@ mod tests {
             since,
             lease_ms: 1_000,
             tokens,
-            is_reader: false,
+            kind: Kind::List,
+            has_waited: false,
             is_ordered: true,
             takes: Some(Takes::Head),
             group: None,
@@ -407,22 +423,22 @@ mod tests {
     #[test]
     fn a_write_wakes_one_client_for_each_element_in_the_order_of_arrival() {
         let mut clients = waiting([30, 10, 20], false);
-        clients.on_write(Token(8), 5, Mono(0));
-        clients.on_write(KEY, 2, Mono(0));
+        clients.on_write(Token(8), list(5), Mono(0));
+        clients.on_write(KEY, list(2), Mono(0));
         assert_eq!(woken(&mut clients, 0), [10, 20]);
-        clients.on_write(KEY, 0, Mono(0));
+        clients.on_write(KEY, list(0), Mono(0));
         assert!(woken(&mut clients, 500).is_empty(), "the elements were taken");
     }
 
     #[test]
     fn a_burst_of_pushes_and_pops_wakes_one_client_for_each_element() {
         let mut clients = waiting(0..9_000, false);
-        (1..=500).for_each(|length| clients.on_write(KEY, length, Mono(0)));
+        (1..=500).for_each(|length| clients.on_write(KEY, list(length), Mono(0)));
         assert_eq!(woken(&mut clients, 0), (0..500).collect::<Vec<_>>());
         assert_eq!(woken(&mut clients, RESPONSE_MS).len(), ESCALATION, "they are only slow");
         for (time, length) in (0..).zip((0..500).rev()) {
             clients.on_run(NODE, &client(time));
-            clients.on_write(KEY, length, Mono(0).plus_ms(RESPONSE_MS));
+            clients.on_write(KEY, list(length), Mono(0).plus_ms(RESPONSE_MS));
         }
         assert!(woken(&mut clients, 500).is_empty());
     }
@@ -430,11 +446,11 @@ mod tests {
     #[test]
     fn steady_writes_do_not_keep_elements_for_clients_that_have_gone() {
         let mut clients = waiting(0..9, false);
-        clients.on_write(KEY, 3, Mono(0));
+        clients.on_write(KEY, list(3), Mono(0));
         assert_eq!(woken(&mut clients, 0), [0, 1, 2]);
         for (ms, expected) in [(TURN_MS - 1, 0), (TURN_MS, 3)] {
             clients.end_turns(Mono(0).plus_ms(ms));
-            clients.on_write(KEY, 3, Mono(0).plus_ms(ms));
+            clients.on_write(KEY, list(3), Mono(0).plus_ms(ms));
             assert_eq!(woken(&mut clients, ms).len(), expected);
         }
     }
@@ -442,12 +458,12 @@ mod tests {
     #[test]
     fn a_write_wakes_one_consumer_of_each_group_until_one_finds_nothing() {
         let consumer =
-            |time, group| Registration { is_reader: true, group: Some(group), ..client(time) };
+            |time, group| Registration { kind: Kind::Stream, group: Some(group), ..client(time) };
         let mut clients = waiting([5], true);
         for (time, group) in [(10, 1), (20, 1), (30, 2), (40, 2)] {
             clients.register(NODE, &consumer(time, group), Mono(0));
         }
-        clients.on_write(KEY, 0, Mono(0));
+        clients.on_write(KEY, list(0), Mono(0));
         assert_eq!(woken(&mut clients, 0), [5, 10, 30]);
         clients.register(NODE, &consumer(10, 1), Mono(0));
         assert_eq!(woken(&mut clients, RESPONSE_MS), [40]);
@@ -456,7 +472,7 @@ mod tests {
     #[test]
     fn clients_that_do_not_come_are_passed_over_ever_faster() {
         let mut clients = waiting(1..=30, false);
-        clients.on_write(KEY, 1, Mono(0));
+        clients.on_write(KEY, list(1), Mono(0));
         let counts = [0, 1, 2, 3, 4].map(|step| woken(&mut clients, step * RESPONSE_MS).len());
         assert_eq!(counts, [1, 4, 16, 9, 0]);
         clients.end_turns(Mono(0).plus_ms(3 * RESPONSE_MS + TURN_MS));
@@ -466,7 +482,7 @@ mod tests {
     #[test]
     fn a_command_waits_for_older_woken_clients_but_not_for_long() {
         let mut clients = waiting([10, 20, 30], false);
-        clients.on_write(KEY, 3, Mono(0));
+        clients.on_write(KEY, list(3), Mono(0));
         let may_run = |clients: &mut BlockedClients, times: [u64; 3]| {
             times.map(|time| clients.takes_turn(NODE, &client(time), DEADLINE))
         };
@@ -488,7 +504,7 @@ mod tests {
     #[test]
     fn a_command_that_waits_for_a_slow_log_keeps_its_place() {
         let mut clients = waiting([10, 20], false);
-        clients.on_write(KEY, 2, Mono(0));
+        clients.on_write(KEY, list(2), Mono(0));
         clients.on_arrival(NODE, &client(10), DEADLINE);
         clients.end_turns(Mono(0).plus_ms(10 * TURN_MS));
         assert!(!clients.takes_turn(NODE, &client(20), DEADLINE));
@@ -511,7 +527,7 @@ mod tests {
         let mut clients = BlockedClients::default();
         let both = Registration { tokens: vec![KEY, Token(8)], ..client(1) };
         clients.register(NODE, &both, Mono(0));
-        clients.on_write(KEY, 1, Mono(0));
+        clients.on_write(KEY, list(1), Mono(0));
         assert!(clients.takes_turn(NODE, &both, DEADLINE) && clients.is_empty());
     }
 
@@ -519,7 +535,7 @@ mod tests {
     fn every_write_wakes_all_readers_whose_lease_lasts() {
         for (ms, expected) in [(999, 3), (1_000, 0)] {
             let mut clients = waiting(1..=3, true);
-            clients.on_write(KEY, 0, Mono(0).plus_ms(ms));
+            clients.on_write(KEY, list(0), Mono(0).plus_ms(ms));
             assert_eq!(woken(&mut clients, ms).len(), expected);
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::collection::paged::read_page;
-use crate::api::transaction::{Listing, Wait};
+use crate::api::transaction::Listing;
 use crate::api::{Command, Fault, InternalReply, Reply, RequestId, Rerun, Transaction};
 use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
@@ -31,7 +31,7 @@ use crate::shard::consensus::pages::{ColdPages, Pages};
 use crate::shard::consensus::results::RoundResults;
 use crate::shard::consensus::{absent, unchanged};
 use crate::shard::protocol::consensus::{
-    Ballot, EntryId, Head, Job, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
+    Ballot, EntryId, Head, Job, KeyBasis, LogEntry, Registration, Sweep, Task, payload_bytes,
 };
 use crate::shard::protocol::steps::{Action, Step, StepReply};
 use crate::shard::view::ShardView;
@@ -210,7 +210,7 @@ impl<'a> Evaluation<'a> {
         }
         let mut reply = if let Command::Transaction(transaction) = command {
             transaction.listing = listing.filter(|listing| listing.bucket == transaction.bucket);
-            transaction.wait = registration.map(|_| Wait::default());
+            transaction.wait = registration.map(Registration::wait);
             match self.run_transaction(env, transaction, environment, pages, (intents, blocked)) {
                 Some(reply) if !defers_result(&reply, job.id) => reply,
                 unfinished => return Ok(unfinished),
