@@ -106,7 +106,7 @@ impl Cache {
         self.change(self.part_of(place), |part| part.remove(place));
     }
 
-    /// Sets the capacity, which must not exceed the initial one, and evicts to fit.
+    /// Sets the capacity, and evicts to fit.
     pub(in crate::store) fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
         let share = self.share();

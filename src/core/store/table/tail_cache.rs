@@ -65,6 +65,12 @@ pub(in crate::store) fn tail_bytes(cache_bytes: usize) -> usize {
 }
 
 impl Piece {
+    /// Whether it holds any of these consecutive records of its segment.
+    pub(in crate::store) fn has_any(&self, places: &[Location]) -> bool {
+        places.first().is_some_and(|first| first.offset() < self.end())
+            && places.last().is_some_and(|last| last.offset() >= self.offset)
+    }
+
     fn end(&self) -> u64 {
         self.offset + to_u64(self.bytes.len())
     }

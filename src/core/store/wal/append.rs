@@ -428,14 +428,14 @@ impl Wal {
             self.append.proving =
                 Some(SyncProof { upto, segment: number, offset: end - to_u64(commit) });
         }
-        let shards = writers.iter().filter(|(writer, ..)| *writer != self.control_writer());
-        let holders = shards.count().clamp(1, self.config.shards.into());
-        let (mut at, holders) = (offset, u16::try_from(holders).expect("there are few shards"));
+        let (mut at, control_writer) = (offset, self.control_writer());
         let pieces = parts.iter().map(|bytes| {
             let (bytes, spare_bytes) = (bytes.clone(), std::mem::take(&mut spare_bytes));
-            let offset = at;
-            at += to_u64(bytes.len());
-            Piece { segment: number, holders, offset, bytes, spare_bytes }
+            let piece = Piece { segment: number, holders: 1, offset: at, bytes, spare_bytes };
+            at += to_u64(piece.bytes.len());
+            let shards = writers.iter().filter(|it| it.0 != control_writer && piece.has_any(&it.2));
+            let holders = shards.count().clamp(1, self.config.shards.into());
+            Piece { holders: u16::try_from(holders).expect("there are few shards"), ..piece }
         });
         let pieces = pieces.take(parts.len() - 1).collect();
         self.append.step = Step::Writing(Group {
@@ -486,7 +486,9 @@ impl Wal {
                 continue;
             }
             let shard = ShardId(u16::try_from(writer).expect("shards are counted by 16 bits"));
-            let (pieces, headroom) = (group.pieces.clone(), self.headroom());
+            // A shard that writes little would keep the records of the others for long.
+            let pieces = group.pieces.iter().filter(|it| it.has_any(&places)).cloned().collect();
+            let headroom = self.headroom();
             let note = WalNotification::Placed(Placed { upto, places, pieces, headroom, excess });
             self.events.push(Event::Note { shard, note });
         }
