@@ -14,10 +14,10 @@
 //! * writes on their way to disk;
 //! * value caches, which get a quarter, and at most half of what the rest leaves;
 //! * in place of cached values, the queues to the disk and to other nodes, the dot logs, snapshots,
-//!   connections and HTTP bodies.
+//!   consumers of the feed, connections, HTTP bodies and the segment that is being compacted.
 //!
-//! `memory_parts.rs` reports each part. Outside the budget a node uses about 10 MB for threads, up
-//! to one segment during compaction, and the memory of the requests that shards are running.
+//! `memory_parts.rs` reports each part. Outside the budget a node uses about 25 MB for threads,
+//! partitions and free heap, and the requests that shards are running, which the throttle bounds.
 //!
 //! A reload can change the budget. The bounds of segments, bitmaps, dot logs, HTTP buffers and the
 //! queue of the search index, and the tuning of the allocator, follow only at the next start.

@@ -12,12 +12,12 @@ use super::shared::Shared;
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
     shards: Vec<OfShard>,
-    /// What client connections take even without a request.
+    /// What client connections take even without a request, and the read buffers of links.
     pub(crate) connections: Meter,
     /// The bodies of HTTP requests and responses.
     pub(crate) http: OnceLock<Meter>,
-    /// The tokens of the WAL's active segment.
-    pub(crate) wal_tokens: AtomicUsize,
+    /// The tokens of the WAL's active segment, and the records that a compaction keeps.
+    pub(crate) wal_work: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ impl Parts {
 
     /// The bytes that no shard holds, and that take the place of cached values.
     pub(crate) fn displacing_bytes(&self) -> usize {
-        self.connections.bytes() + self.http_bytes() + self.wal_tokens.load(Relaxed)
+        self.connections.bytes() + self.http_bytes() + self.wal_work.load(Relaxed)
     }
 
     fn http_bytes(&self) -> usize {
@@ -64,7 +64,7 @@ pub(crate) fn charged(shared: &Shared) -> Vec<(&'static str, usize)> {
         }),
     );
     parts.extend([
-        ("wal", memory.wal.load(Relaxed) + memory.parts.wal_tokens.load(Relaxed)),
+        ("wal", memory.wal.load(Relaxed) + memory.parts.wal_work.load(Relaxed)),
         ("peer_queues", memory.links.bytes()),
         ("search", shared.index.memory_bytes()),
         ("client_buffers", memory.buffers()),

@@ -42,6 +42,8 @@ pub(crate) const READ_BYTES: usize = 64 * 1024;
 
 /// What the runtime allocates for a connection's task and socket, in bytes.
 const TASK_BYTES: usize = 1_024;
+/// About what TLS allocates for a session: its keys, and a buffer for one record.
+const TLS_BYTES: usize = 24 * 1_024;
 
 /// The number of reply buffers written to one connection before it yields to others.
 const SETTLE_ROUNDS: u32 = 4;
@@ -226,8 +228,8 @@ impl Shell {
 
     /// Charges the memory that a connection takes even without a request.
     pub(super) fn charge_connection(&self, socket: &ClientSocket) {
-        let bytes =
-            size_of::<ClientSocket>() + TASK_BYTES + socket.client.borrow_mut().sweep_room();
+        let fixed = TASK_BYTES + if socket.transport.is_some() { TLS_BYTES } else { 0 };
+        let bytes = size_of::<ClientSocket>() + fixed + socket.client.borrow_mut().sweep_room();
         socket.charge.borrow_mut().set(&self.shared.memory.parts.connections, bytes);
     }
 

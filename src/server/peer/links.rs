@@ -17,6 +17,7 @@ use peerage_core::causality::NodeId;
 use peerage_core::cluster::Hello;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use peerage_core::redis::pubsub::Publishing;
+use peerage_core::shard::Charge;
 use peerage_core::shard::{Input, Message, ShardId};
 use peerage_core::time::Mono;
 use peerage_core::wire::peer::{self, Bundler, Frame, Published};
@@ -44,6 +45,8 @@ const MAILBOX_BYTES: usize = INBOX_BYTES_MAX / 8;
 const MESSAGE_WEIGHT_MIN: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
 /// The buffer space reserved before a read, in bytes.
 const READ_BYTES: usize = 64 * 1024;
+/// A read buffer that a large frame has grown beyond this many bytes is not used again.
+const KEPT_READ_BYTES_MAX: usize = 4 * READ_BYTES;
 /// Chunks of one vectored write.
 const WRITE_PARTS_MAX: usize = 64;
 /// The read timeout of a control link. Control planes send several messages a second, and after a
@@ -458,16 +461,21 @@ async fn read(
     mut reader: impl AsyncRead + Unpin,
     mut received: BytesMut,
 ) -> String {
-    let mut post = FramesByThread::new(shared, link);
+    let (mut post, mut charge) = (FramesByThread::new(shared, link), Charge::default());
     loop {
+        let has_grown = received.len() > KEPT_READ_BYTES_MAX;
         if let Err(reason) = post.take_all(&mut received).await {
             // The publications before the bad frame are counted as received.
             post.deliver().await;
             return reason;
         }
+        if has_grown && received.len() < READ_BYTES {
+            received = BytesMut::from(&received[..]);
+        }
         if received.capacity() - received.len() < READ_BYTES / 4 {
             received.reserve(READ_BYTES);
         }
+        charge.set(&shared.memory.parts.connections, received.capacity().max(READ_BYTES));
         let read = reader.read_buf(&mut received);
         let read = match link.lane {
             peer::Link::Control => timeout(CONTROL_SILENCE_MAX, read).await,

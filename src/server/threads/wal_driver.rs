@@ -240,7 +240,7 @@ fn deliver(shared: &Shared, wal: &mut Wal) -> bool {
 /// Publishes the WAL's status and the memory gauges.
 fn publish_status(shared: &Shared, wal: &Wal) {
     let status = wal.status();
-    shared.memory.parts.wal_tokens.store(wal.token_bytes(), Ordering::Relaxed);
+    shared.memory.parts.wal_work.store(wal.working_bytes(), Ordering::Relaxed);
     shared.memory.wal.store(wal.memory_bytes(), Ordering::Relaxed);
     let figure = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
     shared.stats.gauges.set([

@@ -33,6 +33,8 @@ pub enum Category {
     /// Keyspace notifications that are due later.
     Notifications,
     ChangeFeed,
+    /// The positions of the consumers that have not caught up with the others.
+    Consumers,
     Hints,
     /// The writes that another replica may lack.
     DotLogs,
@@ -62,7 +64,7 @@ pub struct Charge {
 
 impl Category {
     /// Every category, with its name in the status and the metrics.
-    pub const ALL: [(Self, &str); 15] = [
+    pub const ALL: [(Self, &str); 16] = [
         (Self::Purges, "purges"),
         (Self::ExpiredKeys, "expired_keys"),
         (Self::RequestIds, "request_ids"),
@@ -73,6 +75,7 @@ impl Category {
         (Self::Tracking, "tracking"),
         (Self::Notifications, "notifications"),
         (Self::ChangeFeed, "change_feed"),
+        (Self::Consumers, "consumers"),
         (Self::Hints, "hints"),
         (Self::DotLogs, "dot_logs"),
         (Self::Repair, "repair"),

@@ -18,6 +18,7 @@ const REQUESTS_SHARE: usize = 8;
 const FORWARDED_SHARE: usize = 12;
 const RESULTS_SHARE: usize = 8;
 const SNAPSHOTS_SHARE: usize = 4;
+const CONSUMERS_SHARE: usize = 4;
 const SCRIPTS_SHARE: usize = 16;
 const TRACKING_SHARE: usize = 16;
 const PAGES_SHARE: usize = 32;
@@ -64,6 +65,7 @@ impl MemoryUse {
                 | Category::DotLogs
                 | Category::Repair
                 | Category::Snapshots
+                | Category::Consumers
                 | Category::DiskQueue => &mut sums.queued,
             };
             *sum += account[category].bytes();
@@ -92,6 +94,11 @@ impl MemoryBudget {
     /// The bytes of results that the shard's logs keep for retries.
     pub(crate) fn result_bytes(self) -> usize {
         LOG_RESULT_BYTES_MAX.min(self.0 / RESULTS_SHARE)
+    }
+
+    /// The bytes that the consumers of the change feed may take. They displace cached values.
+    pub(crate) fn consumer_bytes(self) -> usize {
+        self.0 / CONSUMERS_SHARE
     }
 
     /// The bytes that snapshots may take. They displace cached values, but fail no write.

@@ -426,9 +426,10 @@ impl Wal {
         }
     }
 
-    /// The memory of the tokens from which the active segment's filter will be made, in bytes.
-    pub fn token_bytes(&self) -> usize {
-        self.segments.active_tokens.capacity() * size_of::<crate::hash::Token>()
+    /// The memory of the active segment's tokens and of a compaction under way, in bytes.
+    pub fn working_bytes(&self) -> usize {
+        let tokens = self.segments.active_tokens.capacity() * size_of::<crate::hash::Token>();
+        tokens + self.maintenance.compaction.as_ref().map_or(0, |it| it.keep.memory_bytes())
     }
 
     /// The memory of the filters and bitmaps of all segments, in bytes.

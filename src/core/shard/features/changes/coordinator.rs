@@ -40,7 +40,8 @@ use crate::shard::protocol::changes::{
 };
 use crate::shard::protocol::freshness::{Envelope as Freshness, Question};
 use crate::shard::protocol::votes::Required;
-use crate::shard::protocol::{CallId, Message, Origin, Seq, Ticket, unavailable};
+use crate::shard::protocol::{CallId, Message, Origin, Seq, Ticket, overloaded, unavailable};
+use crate::shard::replica::{Category, Charge};
 use crate::shard::view::Quorum;
 use crate::time::Mono;
 
@@ -56,6 +57,8 @@ const PAUSE_MS_MIN: u64 = 2;
 const HASTE_MS: u64 = 16;
 /// Set in the request index of a poll that resets its partitions; the other bits are the round.
 const RESETS: usize = 1;
+/// About what a lane takes with its clocks, its part of a poll and the answer, in bytes.
+const LANE_BYTES: usize = 1_024;
 
 /// A request that waits for replicas or for a change.
 #[derive(Debug)]
@@ -71,6 +74,8 @@ pub(crate) struct ChangesOp {
     partitions: Range<u16>,
     /// By partition number.
     lanes: BTreeMap<u16, Lane>,
+    /// The memory of the lanes.
+    charge: Charge,
     /// The positions of the partitions that have no lane, and the time up to which those are
     /// settled at least.
     shared: Option<(Arc<Frontier>, u64)>,
@@ -190,6 +195,7 @@ impl ChangesOp {
             request: changes,
             partitions: first..end,
             lanes: BTreeMap::new(),
+            charge: Charge::default(),
             shared: None,
             summary: None,
             has_moved: false,
@@ -277,6 +283,10 @@ impl ChangesOp {
     /// Begins, continues or ends a round.
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>, journal: &mut Journal) -> Next<Self> {
         let now = cx.now.mono;
+        if !self.charge_lanes(cx) {
+            let fault = overloaded("too many consumers of the change feed are catching up");
+            return self.reply(cx, journal, Reply::Fault(fault));
+        }
         match self.stage {
             Stage::Sleeping(_) | Stage::Asking | Stage::Sharing(..) if now < self.wake() => {
                 Some(self)
@@ -297,6 +307,15 @@ impl ChangesOp {
                 if is_open { Some(self) } else { self.end_round(cx, journal) }
             }
         }
+    }
+
+    /// Returns whether there is room for the lanes. There always is for those of one request.
+    fn charge_lanes(&mut self, cx: &Context<'_>) -> bool {
+        let (meter, bytes) = (cx.meter(Category::Consumers), self.lanes.len() * LANE_BYTES);
+        let others = meter.bytes() - self.charge.bytes();
+        let has_grown = bytes > self.charge.bytes();
+        self.charge.set(meter, bytes);
+        !has_grown || others == 0 || others + bytes <= cx.memory.consumer_bytes()
     }
 
     fn call(&self, cx: &Context<'_>) -> CallId {
@@ -480,6 +499,7 @@ impl ChangesOp {
     }
 
     fn await_round(&mut self, cx: &Context<'_>, is_complete: bool) {
+        self.charge_lanes(cx);
         let until = match (self.is_woken, is_complete) {
             (true, _) => next_period(self.began),
             (false, false) => self.began.plus_ms(REPLICA_TIMEOUT_MS),
@@ -490,6 +510,10 @@ impl ChangesOp {
     }
 
     fn reply(&self, cx: &mut Context<'_>, journal: &mut Journal, reply: Reply) -> Next<Self> {
+        if let Stage::Polling(Polls { key: Some(key), .. }) = &self.stage {
+            // Does nothing if the round has ended, and so has answered those who waited.
+            journal.listeners.polls.finish(cx, key, || None);
+        }
         journal.listeners.remove(&self.prefix(), cx.operations.call(self.id, 0), cx.now.mono);
         cx.finish(Origin::Client(self.ticket), reply)
     }

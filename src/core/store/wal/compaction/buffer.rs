@@ -42,6 +42,10 @@ impl CopyBuffer {
         Self { records: Vec::new(), bytes: Vec::with_capacity(to_usize(bytes + bytes / 8)) }
     }
 
+    pub(in crate::store) fn memory_bytes(&self) -> usize {
+        self.bytes.capacity() + self.records.capacity() * size_of::<CopyEntry>()
+    }
+
     /// Adds a verified record that was read at `from`.
     pub(in crate::store) fn copy(&mut self, header: &Header, from: Location, record: &[u8]) {
         let Header { partition, token, lsn, kind, length, .. } = *header;

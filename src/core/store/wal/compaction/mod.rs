@@ -64,7 +64,7 @@ pub(in crate::store) struct Compaction {
     /// The index of the victim (input segment) being read.
     reading: usize,
     step: Step,
-    keep: CopyBuffer,
+    pub(super) keep: CopyBuffer,
     /// An upper bound on the LSNs of records with a request id; `None` if there are none.
     stamped_lsn: Option<u64>,
     /// The highest LSN dropped per partition, which a clock snapshot must cover.
