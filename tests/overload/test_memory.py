@@ -3,6 +3,9 @@
 A request that could never fit is refused before it takes the memory, and without advising a retry.
 """
 
+import json
+import signal
+import socket
 import unittest
 from contextlib import ExitStack
 
@@ -51,6 +54,25 @@ class MemoryCase(unittest.TestCase):
 
     def assert_within_budget(self, node):
         self.assertLess(node.memory_bytes("RssAnon"), BUDGET * 5 // 4)
+
+
+class Consumers(MemoryCase):
+    def test_a_crowd_of_new_consumers_is_partly_refused_and_each_succeeds_later(self):
+        node, request = self.nodes(3)[0], b'{"cmd":"CHANGES","snapshot":true}\n'
+        node.ask("CHANGES")
+        address = ("127.0.0.1", node.port)
+        crowd = [self.enterContext(socket.create_connection(address)) for _ in range(300)]
+        readers = [self.enterContext(it.makefile()) for it in crowd]
+        node.process.send_signal(signal.SIGSTOP)
+        for consumer in crowd:
+            consumer.sendall(request)
+        node.process.send_signal(signal.SIGCONT)
+        replies = [json.loads(reader.readline()) for reader in readers]
+        self.assertEqual({it.get("code") for it in replies}, {None, "overloaded"})
+        self.assertLess(node.memory_bytes("VmHWM") - node.memory_bytes("RssFile"), BUDGET)
+        for consumer, reader in zip(crowd[-20:], readers[-20:], strict=True):
+            consumer.sendall(request)
+            self.assertTrue(json.loads(reader.readline())["ok"])
 
 
 class Results(MemoryCase):
