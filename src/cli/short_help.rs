@@ -15,7 +15,7 @@ const MAIN_OPTIONS: [(&str, &str); 15] = [
     ("search", "mode limit filter sort count-by all addr bucket"),
     ("import", "from follow verify replace key-column value-column records addr bucket"),
     ("export", "rdb prefix match level addr bucket output"),
-    ("backup restore", "at prefix into delete-extra dry-run yes addr bucket"),
+    ("backup restore", "at key prefix into delete-extra dry-run yes addr bucket"),
     ("bucket create", BUCKET),
     ("bucket set", BUCKET),
     ("bench throughput", "addr nodes sizes operations clients pipeline value-bytes seconds"),

@@ -97,6 +97,12 @@ pub enum StartError {
         /// The setting and its valid range.
         text: String,
     },
+    /// The certificate is not valid yet. A supervisor should try again, as it does after a failure.
+    #[error("{text}; check the clock of this machine")]
+    TooEarly {
+        /// The file and its first day.
+        text: String,
+    },
     /// A port cannot be bound or listened on.
     #[error("cannot listen on {addr} for {whom}: {source}")]
     Listen {
@@ -139,7 +145,8 @@ impl StartError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Exposed { .. } | Self::BadConfig { .. } => 2,
-            Self::Listen { .. }
+            Self::TooEarly { .. }
+            | Self::Listen { .. }
             | Self::Directory(_)
             | Self::Log { .. }
             | Self::Refused { .. }
@@ -603,7 +610,10 @@ fn check_clients(config: &Config) -> Result<(), StartError> {
 }
 
 fn load_tls(options: &NodeOptions, host: &str) -> Result<Option<Arc<Tls>>, StartError> {
-    let tls = Tls::load(&options.tls, host).map_err(|text| StartError::BadConfig { text })?;
+    let tls = Tls::load(&options.tls, host).map_err(|why| {
+        let text = why.text;
+        if why.is_early { StartError::TooEarly { text } } else { StartError::BadConfig { text } }
+    })?;
     Ok(tls.map(Arc::new))
 }
 

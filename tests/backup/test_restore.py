@@ -6,7 +6,7 @@ import os
 import subprocess
 import zoneinfo
 
-from harness import wait_for
+from harness import ROOT, run, wait_for
 from harness.case import Case
 
 EXPIRY_MS = 2**42
@@ -85,6 +85,25 @@ class OneNode(RestoreCase):
         self.restore("--delete-extra", "--yes")
         self.assertEqual(self.values("db1"), {"user1": "old", "job1": "old"})
         self.assertEqual(self.values("db2"), {})
+
+    def test_one_key_is_restored_without_the_keys_that_begin_with_its_name(self):
+        self.put("db1", order1="old", order12="old")
+        self.back_up()
+        self.put("db1", order1="new", order12="new")
+        self.assertIn("no keys with the name 'order'", self.restore("--key", "order", code=1))
+        self.assertIn("--key", self.restore("--key", "order1", "--delete-extra", code=2))
+        self.assertIn("add --yes", self.restore("--key", "order1", code=2))
+        self.restore("--key", "order1", "--yes")
+        self.assertEqual(self.values("db1"), {"order1": "old", "order12": "new"})
+
+    def test_a_backup_works_where_folders_cannot_be_synced(self):
+        library = self.folder / "share.so"
+        run("cc", "-shared", "-fPIC", ROOT / "tests/harness/no_folder_sync.c", "-o", library)
+        self.put("db1", key="old")
+        self.server.cli("backup", "create", self.path, env={**os.environ, "LD_PRELOAD": library})
+        self.put("db1", key="new")
+        self.restore("--yes")
+        self.assertEqual(self.values("db1"), {"key": "old"})
 
     def test_every_policy_takes_the_keys_with_their_expiry_times(self):
         redis = self.enterContext(self.server.connect())

@@ -18,7 +18,7 @@ REQUIRES = "this node requires TLS"
 EXPIRY = "peerage_tls_certificate_expiry_timestamp_seconds"
 
 
-def issue(folder, name, days, hosts="IP:127.0.0.1", usage="serverAuth,clientAuth"):
+def issue(folder, name, days, hosts="IP:127.0.0.1", usage="serverAuth,clientAuth", year=2020):
     """A certificate of the folder's CA that OpenSSL makes; with negative days it has expired."""
     (folder / "extensions").write_text(f"subjectAltName={hosts}\nextendedKeyUsage={usage}\n")
     (folder / "index").write_text("")
@@ -30,7 +30,7 @@ def issue(folder, name, days, hosts="IP:127.0.0.1", usage="serverAuth,clientAuth
     run("openssl", *request.split(), cwd=folder)
     end = time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + days * 86400))
     signing = "ca -batch -notext -config config -cert ca.crt -keyfile ca.key -in request"
-    dates = f"-extfile extensions -startdate 20200101000000Z -enddate {end} -out {name}.crt"
+    dates = f"-extfile extensions -startdate {year}0101000000Z -enddate {end} -out {name}.crt"
     run("openssl", *signing.split(), *dates.split(), cwd=folder)
 
 
@@ -161,6 +161,11 @@ class Clients(WithCertificates):
             return [metrics[f'peerage_connections{{port="{it}"}}'] for it in ("client", "http")]
 
         wait_for("only the scrape to be open", lambda: open_connections() == [0, 1])
+
+    def test_a_certificate_that_is_not_valid_yet_lets_a_supervisor_try_again(self):
+        issue(self.certs, "early", 1500, year=time.gmtime().tm_year + 2)
+        node = self.node("n1", *tls_flags(self.certs, "early"))
+        self.assertRegex(run(*node.command(), code=1), "not valid before .* check the clock")
 
     def test_a_node_does_not_start_with_unusable_files(self):
         issue(self.certs, "expired", -1)

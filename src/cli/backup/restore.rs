@@ -59,10 +59,13 @@ pub(super) struct Restore {
 #[derive(Args, Debug)]
 struct SelectionFlags {
     /// Restore only keys with this prefix
-    #[arg(long, value_name = "PREFIX")]
+    #[arg(long, value_name = "PREFIX", group = "keys")]
     prefix: Option<OsString>,
-    /// PREFIX is in base64
-    #[arg(long, requires = "prefix")]
+    /// Restore only this key
+    #[arg(long, value_name = "KEY", group = "keys", conflicts_with = "delete_extra")]
+    key: Option<OsString>,
+    /// PREFIX or KEY is in base64
+    #[arg(long, requires = "keys")]
     base64: bool,
     /// Write the keys of --bucket into this bucket, which is created if it is missing
     #[arg(long, value_name = "NAME", requires = "bucket")]
@@ -133,19 +136,22 @@ impl Restore {
 
 impl SelectionFlags {
     fn check(&self, bucket: Option<String>) -> Result<Selection, Failure> {
-        let prefix = self.prefix.as_ref().map(|it| argument::bytes(it, self.base64));
+        let (is_exact, prefix) = (self.key.is_some(), self.key.as_ref().or(self.prefix.as_ref()));
+        let prefix = prefix.map(|it| argument::bytes(it, self.base64));
         let (prefix, into) = (prefix.transpose()?, self.into.clone());
         let names = || bucket.iter().chain(&into);
         // An unset shell variable must not widen a restore to all keys.
         let why = if prefix.as_ref().is_some_and(Vec::is_empty) {
-            String::from("--prefix is empty; leave it out to restore all keys")
+            let flag = if is_exact { "--key" } else { "--prefix" };
+            format!("{flag} is empty; leave it out to restore all keys")
         } else if let Some(name) = names().find(|it| !is_bucket_name(it)) {
             format!("{name:?} is not a valid name for a bucket")
         } else if into.is_some() && names().any(|it| it == FUNCTIONS_BUCKET) {
             format!("{FUNCTIONS_BUCKET} holds the Redis functions, and is only restored in place")
         } else {
             let prefix = prefix.unwrap_or_default();
-            return Ok(Selection { bucket, prefix, into, deletes_extra: self.delete_extra });
+            let deletes_extra = self.delete_extra;
+            return Ok(Selection { bucket, prefix, is_exact, into, deletes_extra });
         };
         Err(Failure::Usage(why))
     }

@@ -83,7 +83,11 @@ impl Files for SystemFiles {
     }
 
     fn sync_folder(&self, folder: &Path) -> io::Result<()> {
-        fs::File::open(folder)?.sync_all()
+        match fs::File::open(folder)?.sync_all() {
+            // Some network file systems cannot sync a folder, and say so with EINVAL.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+            result => result,
+        }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

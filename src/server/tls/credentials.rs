@@ -79,8 +79,22 @@ impl Contents {
     }
 }
 
+/// Why the files cannot be used.
+#[derive(Debug)]
+pub(crate) struct Unusable {
+    pub(crate) text: String,
+    /// Whether they will be valid later, or once the clock is set.
+    pub(crate) is_early: bool,
+}
+
+impl From<String> for Unusable {
+    fn from(text: String) -> Self {
+        Self { text, is_early: false }
+    }
+}
+
 impl Credentials {
-    pub(super) fn load(files: &Files, contents: &Contents, host: &str) -> Result<Self, String> {
+    pub(super) fn load(files: &Files, contents: &Contents, host: &str) -> Result<Self, Unusable> {
         let roots = Arc::new(tls::roots(&contents.ca).map_err(|why| unusable(&files.ca, &why))?);
         let chain = tls::certificates(&contents.cert).map_err(|why| unusable(&files.cert, &why))?;
         let key = PrivateKeyDer::from_pem_slice(&contents.key)
@@ -96,7 +110,13 @@ impl Credentials {
         as_server
             .verify_server_cert(own, issuers, &name, &[], now)
             .and_then(|_| as_client.verify_client_cert(own, issuers, now))
-            .map_err(|error| unusable(&files.cert, &explain(&error)))?;
+            .map_err(|error| Unusable {
+                text: unusable(&files.cert, &explain(&error)),
+                is_early: matches!(
+                    error,
+                    Error::InvalidCertificate(rustls::CertificateError::NotValidYetContext { .. })
+                ),
+            })?;
         let expiry_unix_seconds = expiry(&chain, &tls::certificates(&contents.ca)?);
 
         let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {

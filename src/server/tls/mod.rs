@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::metrics::Counter;
-use credentials::{Contents, Credentials, Files};
+use credentials::{Contents, Credentials, Files, Unusable};
 use stream::Movable;
 pub(super) use stream::{Detached, Stream};
 
@@ -88,7 +88,7 @@ pub(super) async fn begins_handshake(stream: &TcpStream) -> io::Result<bool> {
 
 impl Tls {
     /// Reads and checks the files of a node that is advertised as `host`. `None` = TLS is off.
-    pub(super) fn load(options: &TlsOptions, host: &str) -> Result<Option<Self>, String> {
+    pub(super) fn load(options: &TlsOptions, host: &str) -> Result<Option<Self>, Unusable> {
         let TlsOptions { cert_file, key_file, ca_file, mode, client_mode } = options.clone();
         let is_off = [mode, client_mode].contains(&Some(TlsMode::Off));
         let files = match (cert_file, key_file, ca_file) {
@@ -96,18 +96,18 @@ impl Tls {
                 return Ok(None);
             }
             _ if is_off => {
-                return Err(String::from(
+                return Err(Unusable::from(String::from(
                     "--tls-mode off allows no other TLS setting; to accept both TLS and \
                      plaintext, use --tls-mode optional",
-                ));
+                )));
             }
             (Some(cert), Some(key), Some(ca)) => Files { cert, key, ca },
             (None, None, None) if mode.or(client_mode).is_none() => return Ok(None),
             _ => {
-                return Err(String::from(
+                return Err(Unusable::from(String::from(
                     "TLS needs all of --tls-cert-file, --tls-key-file and --tls-ca-file; \
                      `peerage certs create` makes them",
-                ));
+                )));
             }
         };
         Ok(Some(Self {
@@ -124,7 +124,8 @@ impl Tls {
 
     /// New connections use these files; after an error nothing has changed.
     fn install(&self, contents: &Contents) -> Result<(), String> {
-        let credentials = Arc::new(Credentials::load(&self.files, contents, &self.host)?);
+        let credentials = Credentials::load(&self.files, contents, &self.host);
+        let credentials = Arc::new(credentials.map_err(|unusable| unusable.text)?);
         *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = credentials;
         Ok(())
     }

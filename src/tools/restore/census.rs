@@ -65,7 +65,7 @@ pub(super) fn take(
                 continue;
             }
             let census = buckets.entry(name.clone()).or_default();
-            for record in records.iter().filter(|it| it.key.starts_with(&selection.prefix)) {
+            for record in records.iter().filter(|it| selection.matches(&it.key)) {
                 if census.add(record, part, now_ms) && selection.deletes_extra {
                     census.names.insert(&record.key);
                 }

@@ -234,7 +234,7 @@ impl Restore<'_> {
             let selection = &work.plan.selection;
             while let Some(mut block) = reader.next().map_err(|why| changed(&why))? {
                 let name = &reader.contents.buckets[block.bucket].0.name;
-                block.records.retain(|it| it.key.starts_with(&selection.prefix));
+                block.records.retain(|it| selection.matches(&it.key));
                 if block.records.is_empty() || !selection.has_bucket(name) {
                     continue;
                 }

@@ -201,7 +201,9 @@ impl Plan {
             held = count(selection.filter(Call::read("COUNT")))?.unwrap_or(0);
         }
         let (mut warnings, mut extra) = (Vec::new(), 0);
-        if held > 0 {
+        if held > 0 && selection.is_exact {
+            warnings.push(String::from("if it holds that key, the key is replaced"));
+        } else if held > 0 {
             let keys = counted(held, "key") + &selection.qualifier();
             warnings.push(format!("it holds {keys}; any that the backup has are replaced"));
         }

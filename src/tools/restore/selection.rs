@@ -12,6 +12,8 @@ use crate::tools::text;
 pub(crate) struct Selection {
     pub(crate) bucket: Option<String>,
     pub(crate) prefix: Vec<u8>,
+    /// Whether the prefix is a whole key, and selects no longer one.
+    pub(crate) is_exact: bool,
     pub(crate) into: Option<String>,
     pub(crate) deletes_extra: bool,
 }
@@ -30,7 +32,11 @@ impl Selection {
     }
 
     pub(super) fn has_key(&self, bucket: &str, key: &[u8]) -> bool {
-        self.has_bucket(bucket) && key.starts_with(&self.prefix)
+        self.has_bucket(bucket) && self.matches(key)
+    }
+
+    pub(super) fn matches(&self, key: &[u8]) -> bool {
+        if self.is_exact { key == self.prefix } else { key.starts_with(&self.prefix) }
     }
 
     /// Limits a scan or a count to the prefix.
@@ -43,7 +49,8 @@ impl Selection {
         if self.prefix.is_empty() {
             return String::new();
         }
-        format!(" with the prefix '{}'", text::printable_cut(&self.prefix, 60))
+        let part = if self.is_exact { "name" } else { "prefix" };
+        format!(" with the {part} '{}'", text::printable_cut(&self.prefix, 60))
     }
 }
 
