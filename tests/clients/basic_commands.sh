@@ -41,7 +41,7 @@ says() { # says TEXT WORDS...: what redis-cli prints holds TEXT
     echo "  $* -> ... $want ..."
 }
 says server -3 HELLO 3
-says redis_version:7.2.4 INFO
+says redis_version:7.4.0 INFO
 says loading:0 INFO
 says role:master INFO REPLICATION
 says "" CONFIG GET save
@@ -74,7 +74,7 @@ for protocol in (3, 2):
     assert one.keys("k") == [b"k"]
     assert one.unlink("k") == 1
     assert one.delete("{m}a", "{m}b") == 2
-    assert one.info()["redis_version"] == "7.2.4"
+    assert one.info()["redis_version"] == "7.4.0"
     assert one.client_id() > 0
     assert one.config_get("save") is not None
     pipe = one.pipeline(transaction=False)

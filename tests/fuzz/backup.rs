@@ -27,7 +27,7 @@ pub(crate) const TARGET: Target = Target { seeds, run };
 
 const DIRECTORY: u8 = 0;
 const FOLDER: &str = "/backup";
-const KINDS: [Kind; 7] = [
+const KINDS: [Kind; 8] = [
     Kind::Header,
     Kind::Bucket,
     Kind::Keys,
@@ -35,6 +35,7 @@ const KINDS: [Kind; 7] = [
     Kind::Part,
     Kind::Continuous,
     Kind::Omission,
+    Kind::FieldTtls,
 ];
 
 fn seeds() -> Vec<Vec<u8>> {
@@ -62,7 +63,7 @@ fn seeds_of_file(file: &[u8]) -> Vec<Vec<u8>> {
             Kind::Keys | Kind::OrderedKeys => {
                 keys::decode(&payload).unwrap().chunks(1).map(keys::encode).collect()
             }
-            Kind::Part | Kind::Continuous | Kind::Omission => vec![payload],
+            Kind::Part | Kind::Continuous | Kind::Omission | Kind::FieldTtls => vec![payload],
         };
         for payload in payloads {
             seeds.push(inputs::join(&[header.clone(), bucket.clone(), piece(kind, &payload)]));

@@ -9,7 +9,7 @@ use std::io::{Cursor, Read};
 use std::sync::Arc;
 
 use peerage_core::api::collection::Kind;
-use peerage_core::redis::rdb::{Value, ValueWriter};
+use peerage_core::redis::rdb::{Value, ValueWriter, has_field_ttls};
 
 use super::databases::Databases;
 use super::rdb::Rdb;
@@ -58,7 +58,7 @@ fn read(host: &Host, input: &[u8]) -> Result<(), String> {
 
 /// Parses the text of a collection as a node does, and writes it as an export does.
 pub(crate) fn convert(kind: Kind, text: &[u8]) {
-    let mut writer = ValueWriter::new(kind);
+    let mut writer = ValueWriter::new(kind).with_field_ttls(has_field_ttls(text));
     if writer.add_shown(text).is_ok() {
         black_box(writer.finish());
     }

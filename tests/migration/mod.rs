@@ -79,16 +79,12 @@ fn the_rdb_files_of_other_versions_import_and_name_what_is_left_out() {
     let Some(source) = RedisServer::start() else { return };
     fill_as_fixtures(&mut source.resp());
     let node = Node::cluster(1, &[]).remove(0);
-    let hashes = [
-        "packed in db9: the hash is copied without the TTLs of 1 field",
-        "table in db9: the hash is copied without the TTLs of 2 fields",
-    ];
     let streams = ["without the ids of idempotent producers", "entries that have no consumer"];
     for (name, left_out) in [
         ("redis-6.2.rdb", Vec::new()),
-        ("redis-7.4.rdb", hashes.to_vec()),
-        ("valkey-9.1.rdb", hashes.to_vec()),
-        ("redis-8.8.rdb", [&hashes[..], &streams].concat()),
+        ("redis-7.4.rdb", Vec::new()),
+        ("valkey-9.1.rdb", Vec::new()),
+        ("redis-8.8.rdb", streams.to_vec()),
     ] {
         send(&mut node.resp(), ["FLUSHALL", "FUNCTION FLUSH"]);
         let output = cli_with_input(&["import", "-", "--addr", &node.addr()], &fixture(name));
@@ -103,6 +99,10 @@ fn the_rdb_files_of_other_versions_import_and_name_what_is_left_out() {
         assert_same(&mut copy, &mut [source.resp()], &DATABASES);
         send(&mut copy, ["SELECT 9"]);
         assert_eq!(["HLEN packed", "HLEN table"].map(|it| copy.say(it).int()), [2, 5], "{name}");
+        let times = ["packed", "table"].map(|it| format!("HEXPIRETIME {it} FIELDS 2 a b"));
+        for reply in times.iter().filter(|_| name != "redis-6.2.rdb").map(|it| copy.say(it)) {
+            assert_eq!(reply.array(), [Value::Int(32_503_680_000), Value::Int(-1)], "{name}");
+        }
     }
 }
 

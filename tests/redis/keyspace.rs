@@ -108,7 +108,7 @@ fn transactions_and_scripts_see_the_value_that_a_merge_rule_gives() {
 }
 
 #[test]
-fn the_reported_version_promises_no_ttls_of_fields_while_they_are_refused() {
+fn the_reported_version_promises_the_ttls_of_fields() {
     let nodes = cluster(1, 1);
     let mut client = nodes[0].resp();
     let info = text(&client.say("INFO server"));
@@ -116,8 +116,8 @@ fn the_reported_version_promises_no_ttls_of_fields_while_they_are_refused() {
     let version: Vec<u32> =
         fields["redis_version"].split('.').map(|it| it.parse().unwrap()).collect();
     assert!(text(&client.say("HELLO")).contains(&format!("version {}", fields["redis_version"])));
-    let has_hexpire = replies(&mut client, "HSETNX h f 1 | HEXPIRE h 9 FIELDS 1 f") == "1 | [1]";
-    assert!(has_hexpire || version[..2] < [7, 4][..], "{version:?}");
+    assert!(version[..2] >= [7, 4][..], "{version:?}");
+    assert_eq!(replies(&mut client, "HSETNX h f 1 | HEXPIRE h 9 FIELDS 1 f"), "1 | [1]");
 }
 
 #[test]

@@ -84,7 +84,7 @@ impl Expiry {
     pub fn at_leader(self, unix_ms: u64, shown: Option<&Entry>) -> u64 {
         match self {
             Self::Never => 0,
-            Self::Kept => shown.map_or(0, |entry| entry.expiry_ms),
+            Self::Kept => shown.map_or(0, Entry::key_expiry_ms),
             Self::After(ms) => unix_ms.saturating_add(ms).clamp(1, EXPIRY_MS_MAX),
             Self::At(at_ms) => at_ms.clamp(1, EXPIRY_MS_MAX),
         }

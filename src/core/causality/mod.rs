@@ -39,8 +39,8 @@ pub use context::{ContextError, decode_context, encode_context, is_same_version}
 pub(crate) use copies::reconcile;
 pub(crate) use cutoff::Cutoff;
 pub use dot::{Actor, Dot, Dots, NodeId, NodeTag, VersionVector};
-pub(crate) use object::PART_TAG_MIN;
 pub use object::{Entry, Object, Put, fill, fill_from_siblings, merge, put, strip};
+pub(crate) use object::{FIELD_TTLS_TAG, PART_TAG_MIN};
 pub(crate) use overwrite::Overwrite;
 pub(crate) use parts::{CUT_TAG, EXPIRY_TAG, RESET_TAG, TALLY_TAG};
 pub(crate) use rounds::RoundId;

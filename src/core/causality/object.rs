@@ -20,6 +20,9 @@ use crate::time::Hlc;
 
 /// The lowest `tag` of a part: an entry that makes one convergent value together with the others.
 pub(crate) const PART_TAG_MIN: u8 = 64;
+/// The `tag` of a hash whose fields have TTLs. Its entry may expire before its key does, whose
+/// expiry time is then in the payload.
+pub(crate) const FIELD_TTLS_TAG: u8 = 6;
 /// About what a part takes on disk or in a message besides its path and payload, in bytes.
 const PART_BYTES: usize = 32;
 

@@ -15,7 +15,7 @@
 
 use std::cmp::Reverse;
 
-use super::{Dot, Entry, Object};
+use super::{Dot, Entry, FIELD_TTLS_TAG, Object};
 use crate::time::Hlc;
 
 /// Whether a value with this expiry time is gone at `unix_ms`.
@@ -193,7 +193,8 @@ impl Object {
 
     /// Whether the type and the expiry that a read shows are the same without the payloads.
     pub(crate) fn outline_suffices(&self) -> bool {
-        !self.has_parts() && !self.expiry_needs_values()
+        let may_end_early = |entry: &Entry| entry.tag == FIELD_TTLS_TAG && entry.expiry_ms != 0;
+        !self.has_parts() && !self.expiry_needs_values() && !self.entries.iter().any(may_end_early)
     }
 
     /// Whether the payloads decide which siblings are live, because a copy outlives an overwrite.

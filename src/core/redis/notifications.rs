@@ -5,7 +5,7 @@
 //! The channels are `__keyspace@DB__:KEY` and `__keyevent@DB__:EVENT`. DB is the number of the
 //! database, or the name of another bucket, with `=` before a name that consists of digits.
 //!
-//! The events have the names of Redis 7.0, with these differences:
+//! The events have the names of Redis 7.4, with these differences:
 //!
 //! * `FLUSHDB`, `FLUSHALL`, an eviction and a `SET` with a past expiry send `del` for each key that
 //!   they remove. There is no `evicted`, so the class `e` selects nothing.
@@ -13,6 +13,8 @@
 //!   `rpush`, `zadd` or `xadd`.
 //! * A convergent write sends its command's event, such as `incrby`; merging sends none.
 //! * An `LTRIM` that removes nothing sends no event. `MSET` sends one event for a repeated key.
+//! * A hash that goes with its last field sends `expired` instead of `hexpired` and `del` if a
+//!   `SET` or `DEL` notices that first, or if its bucket has a weaker level.
 //! * `LMOVE` and its relatives between two keys send the pop before the push.
 
 use std::borrow::Cow;
@@ -108,6 +110,12 @@ impl KeyEvent {
 
     pub(crate) fn expired(key: Key, at_ms: u64) -> Self {
         Self { key, name: "expired".into(), class: 'x', expiry_ms: Some(at_ms) }
+    }
+
+    /// What a hash has in place of `expired`, if it goes with its last field.
+    pub(crate) fn last_field_expired(key: &Key, at_ms: u64) -> [Self; 2] {
+        let events = [Self::of_kind(key, Kind::Hash, "hexpired"), Self::generic(key, "del")];
+        events.map(|event| Self { expiry_ms: Some(at_ms), ..event })
     }
 }
 

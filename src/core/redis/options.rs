@@ -65,16 +65,29 @@ pub(crate) struct Unit {
 }
 
 impl Unit {
-    const EX: Self = Self { ms: 1_000, absolute: false };
-    const PX: Self = Self { ms: 1, absolute: false };
-    const EXAT: Self = Self { ms: 1_000, absolute: true };
-    const PXAT: Self = Self { ms: 1, absolute: true };
+    pub(super) const EX: Self = Self { ms: 1_000, absolute: false };
+    pub(super) const PX: Self = Self { ms: 1, absolute: false };
+    pub(super) const EXAT: Self = Self { ms: 1_000, absolute: true };
+    pub(super) const PXAT: Self = Self { ms: 1, absolute: true };
 
     /// The unit of an option.
-    fn of_option(arguments: Arguments<'_>, index: usize) -> Option<Self> {
+    pub(super) fn of_option(arguments: Arguments<'_>, index: usize) -> Option<Self> {
         let options =
             [("ex", Self::EX), ("px", Self::PX), ("exat", Self::EXAT), ("pxat", Self::PXAT)];
         options.into_iter().find(|(name, _)| arguments.is(index, name)).map(|(_, unit)| unit)
+    }
+
+    /// The Unix time in milliseconds that a number in this unit names at `unix_ms`; `None` if the
+    /// number is negative or too large.
+    pub(super) fn instant_ms(self, number: i64, unix_ms: u64) -> Option<u64> {
+        let ms = u64::try_from(number.checked_mul(self.ms)?).ok()?;
+        ms.checked_add(if self.absolute { 0 } else { unix_ms })
+    }
+
+    /// The opposite, as Redis rounds it for the fields of a hash.
+    pub(super) fn rounded_up(self, expiry_ms: u64, unix_ms: u64) -> i64 {
+        let ms = expiry_ms.saturating_sub(if self.absolute { 0 } else { unix_ms });
+        i64::try_from(ms.div_ceil(self.ms.unsigned_abs())).unwrap_or(i64::MAX)
     }
 
     /// Converts a number in this unit to an expiry; `None` if it is too large. Zero and negative
@@ -285,6 +298,6 @@ impl ExpiryOption {
     }
 }
 
-fn invalid(command: &str) -> Refusal {
+pub(super) fn invalid(command: &str) -> Refusal {
     Refusal::Text(format!("ERR invalid expire time in '{command}' command"))
 }

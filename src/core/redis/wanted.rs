@@ -17,7 +17,8 @@ pub(crate) fn wanted_members(transaction: &Transaction) -> Vec<Option<Wanted>> {
         let wanted = match command.name {
             "exists" | "expiretime" | "get" | "memory" | "mget" | "object" | "pexpiretime"
             | "pttl" | "strlen" | "touch" | "ttl" | "type" => continue,
-            "hexists" | "hget" | "hmget" | "hstrlen" | "sismember" | "smismember" => {
+            "hexists" | "hexpiretime" | "hget" | "hmget" | "hpexpiretime" | "hpttl" | "hstrlen"
+            | "httl" | "sismember" | "smismember" => {
                 Wanted::Names(arguments.bytes_from(2).collect())
             }
             "hlen" | "scard" => Wanted::Length,

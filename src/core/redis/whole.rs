@@ -1,10 +1,13 @@
 //! Parses a whole collection from the JSON text in which other protocols show it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use bytes::Bytes;
+use serde::de::{self, Deserialize, Deserializer, SeqAccess, Visitor};
 
 use crate::api::Fault;
+use crate::api::collection::hash::{self, FIELD_EXPIRY_MS_MAX, Fields};
 use crate::api::collection::sorted_set::{self, Member};
 use crate::api::collection::{Kind, Score, encode_members, list, stream};
 
@@ -50,7 +53,7 @@ fn bad(text: String) -> Fault {
 
 fn form(kind: Kind) -> &'static str {
     match kind {
-        Kind::Hash => "object of strings",
+        Kind::Hash => "object of strings, or of pairs of a string and its expiry time",
         Kind::SortedSet => "object of scores, each written as a string",
         Kind::String | Kind::Set | Kind::List | Kind::Stream => "array of strings",
     }
@@ -61,7 +64,7 @@ fn parse_elements(kind: Kind, text: &[u8]) -> Option<Bytes> {
     let array = || serde_json::from_slice::<Vec<Bytes>>(text).ok();
     let object = || serde_json::from_slice::<BTreeMap<Bytes, Bytes>>(text).ok();
     match kind {
-        Kind::Hash => Some(encode_members(kind, &object()?)),
+        Kind::Hash => Some(hash::encode(&parse_fields(text).ok()?, 0)),
         Kind::Set => {
             let members = array()?.into_iter().map(|name| (name, Bytes::new()));
             Some(encode_members(kind, &members.collect()))
@@ -74,6 +77,52 @@ fn parse_elements(kind: Kind, text: &[u8]) -> Option<Bytes> {
             Some(sorted_set::encode(&members?))
         }
         Kind::String | Kind::Stream => None,
+    }
+}
+
+/// The fields in the JSON text of a hash, each with its value and its expiry time, or 0 for none.
+pub fn parse_fields(text: &[u8]) -> serde_json::Result<Fields> {
+    let fields = serde_json::from_slice::<BTreeMap<Bytes, Field>>(text)?;
+    Ok(fields
+        .into_iter()
+        .map(|(name, Field(value, expiry_ms))| (name, (value, expiry_ms)))
+        .collect())
+}
+
+/// Whether some field in the JSON text of a hash has a TTL.
+pub fn has_field_ttls(text: &[u8]) -> bool {
+    text.contains(&b'[')
+        && parse_fields(text).is_ok_and(|fields| fields.values().any(|(_, at_ms)| *at_ms != 0))
+}
+
+/// The value of a field and its expiry time.
+struct Field(Bytes, u64);
+
+struct FieldVisitor;
+
+impl<'de> Deserialize<'de> for Field {
+    /// Only bytes can be either a string that is not UTF-8, or an array.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_bytes(FieldVisitor)
+    }
+}
+
+impl<'de> Visitor<'de> for FieldVisitor {
+    type Value = Field;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("a string, or a string and its expiry time in Unix milliseconds")
+    }
+
+    fn visit_bytes<E: de::Error>(self, value: &[u8]) -> Result<Field, E> {
+        Ok(Field(Bytes::copy_from_slice(value), 0))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut pair: A) -> Result<Field, A::Error> {
+        match (pair.next_element()?, pair.next_element()?) {
+            (Some(value), Some(expiry_ms @ 1..=FIELD_EXPIRY_MS_MAX)) => Ok(Field(value, expiry_ms)),
+            _ => Err(de::Error::invalid_value(de::Unexpected::Seq, &self)),
+        }
     }
 }
 
@@ -106,6 +155,21 @@ mod tests {
     #[test]
     fn a_list_is_restored_from_its_shown_form() {
         assert_restored(Kind::List, list::encode([awkward_strings(), awkward_strings()].concat()));
+    }
+
+    #[test]
+    fn a_hash_is_restored_from_its_shown_form_with_its_ttls() {
+        let values =
+            awkward_strings().into_iter().zip([0, 1, FIELD_EXPIRY_MS_MAX].into_iter().cycle());
+        assert_restored(
+            Kind::Hash,
+            hash::encode(&awkward_strings().into_iter().zip(values).collect(), 0),
+        );
+        for value in [r#"["v"]"#, r#"["v",0]"#, r#"["v",70368744177664]"#, r#"["v",1,2]"#, "[1,1]"]
+        {
+            assert_eq!(parse_elements(Kind::Hash, format!(r#"{{"a":{value}}}"#).as_bytes()), None);
+        }
+        assert!(has_field_ttls(br#"{"a":["v",1]}"#) && !has_field_ttls(br#"{":[":"v"}"#));
     }
 
     #[test]

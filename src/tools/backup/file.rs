@@ -49,6 +49,9 @@ pub(crate) enum Kind {
     Continuous = 7,
     /// A key that the backup lacks in whole or in part (`omission.rs`).
     Omission = 8,
+    /// Nothing. It comes before the first hash whose fields have TTLs, so that a reader which lacks
+    /// those refuses the file.
+    FieldTtls = 9,
 }
 
 /// Why a file is not a complete, intact backup.
@@ -151,6 +154,7 @@ impl<R: Read> FrameReader<R> {
             Kind::Part,
             Kind::Continuous,
             Kind::Omission,
+            Kind::FieldTtls,
         ];
         let kind = kinds.into_iter().find(|kind| *kind as u8 == head[0]).ok_or(Damage::Newer)?;
         if kind == Kind::End && self.input.read(&mut [0])? > 0 {

@@ -7,6 +7,7 @@
 
 use peerage_core::api::collection;
 use peerage_core::encoding::{put_varint, varint};
+use peerage_core::redis::rdb;
 
 use super::file::Kind;
 use crate::tools::pages::{Stored, Version};
@@ -16,6 +17,12 @@ use crate::tools::parts::Part;
 pub(crate) fn frame_kind(records: &[Stored]) -> Kind {
     let is_ordered = |kind| !matches!(kind, Some(collection::Kind::Hash | collection::Kind::Set));
     if records.iter().flat_map(types).any(is_ordered) { Kind::OrderedKeys } else { Kind::Keys }
+}
+
+/// Whether a version is a hash, or a part of one, in which some field has a TTL.
+pub(crate) fn has_field_ttls(version: &Version) -> bool {
+    version.kind.as_deref() == Some(collection::Kind::Hash.name())
+        && rdb::has_field_ttls(&version.value)
 }
 
 /// The type of each collection in a record; `None` for an unknown one.

@@ -14,13 +14,15 @@ use crate::tools::parts::Part;
 pub(super) struct Output<W> {
     frames: FrameWriter<W>,
     contents: Contents,
+    /// Whether the frame that announces the TTLs of fields was written.
+    has_field_ttls: bool,
 }
 
 impl<W: Write> Output<W> {
     pub(super) fn new(out: W, header: Header) -> Result<Self, Failure> {
         let mut frames = FrameWriter::new(out).map_err(cannot_write)?;
         frames.write(Kind::Header, &json(&header)).map_err(cannot_write)?;
-        Ok(Self { frames, contents: Contents::new(header) })
+        Ok(Self { frames, contents: Contents::new(header), has_field_ttls: false })
     }
 
     /// Writes whole keys, or one part of a collection. An empty Redis database is left out.
@@ -34,6 +36,11 @@ impl<W: Write> Output<W> {
         if !is_begun && (bucket.settings.is_some() || !records.is_empty()) {
             self.frames.write(Kind::Bucket, &json(bucket)).map_err(cannot_write)?;
             self.contents.begin(bucket.clone());
+        }
+        let mut versions = records.iter().flat_map(|it| it.siblings.iter().chain([&it.shown]));
+        if !self.has_field_ttls && versions.any(keys::has_field_ttls) {
+            self.has_field_ttls = true;
+            self.frames.write(Kind::FieldTtls, &[]).map_err(cannot_write)?;
         }
         let (kind, payload) = match records {
             [] => return Ok(()),

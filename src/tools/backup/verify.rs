@@ -34,6 +34,8 @@ pub(crate) struct Contents {
     pub(crate) header: Header,
     pub(crate) buckets: Vec<(Bucket, Counts)>,
     pub(crate) omitted: BTreeSet<Omission>,
+    /// The names of the hashes in parts of which some field has a TTL, in any bucket.
+    pub(crate) parted_with_field_ttls: BTreeSet<Vec<u8>>,
 }
 
 /// The keys of one bucket, counted.
@@ -109,6 +111,7 @@ impl<R: Read> Reader<BufReader<R>> {
             let malformed = || self.frames.malformed();
             match kind {
                 Kind::Part => return self.read_part(&payload).map(Some),
+                Kind::FieldTtls => {}
                 _ if self.expected.is_some() => return Err(self.frames.missing_part()),
                 Kind::Header | Kind::Continuous => return Err(malformed()),
                 Kind::Bucket => {
@@ -152,7 +155,12 @@ impl Header {
 
 impl Contents {
     pub(crate) fn new(header: Header) -> Self {
-        Self { header, buckets: Vec::new(), omitted: BTreeSet::new() }
+        Self {
+            header,
+            buckets: Vec::new(),
+            omitted: BTreeSet::new(),
+            parted_with_field_ttls: BTreeSet::new(),
+        }
     }
 
     /// Starts the next bucket.
@@ -176,6 +184,10 @@ impl Contents {
     pub(crate) fn add_part(&mut self, part: Part, record: &Stored) {
         if part.is_first() {
             self.add(std::slice::from_ref(record));
+        }
+        if !self.parted_with_field_ttls.contains(&record.key) && keys::has_field_ttls(&record.shown)
+        {
+            self.parted_with_field_ttls.insert(record.key.clone());
         }
     }
 

@@ -12,7 +12,7 @@ import redis
 from harness import ErrorReply, form, report, temporary_nodes, wait_for, wait_healthy
 from redis.cache import CacheConfig
 
-# Otherwise redis-py caches nothing from a server that reports 7.2, and that includes Redis.
+# Otherwise redis-py caches nothing from the Redis that Peerage is compared with.
 redis.connection.CacheProxyConnection.MIN_ALLOWED_VERSION = "7.2.0"
 
 KEYS = [f"{kind}{number}" for kind in ("string", "hash") for number in range(30)]

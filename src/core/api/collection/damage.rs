@@ -62,9 +62,8 @@ impl Reader<'_, '_> {
             Kind::List => list::encode(pairs.into_iter().map(|(_, value)| value).collect()),
             Kind::SortedSet => self.sorted_set_of(distinct(pairs))?,
             Kind::Stream => self.stream_of(distinct(pairs).collect())?,
-            kind @ (Kind::Hash | Kind::Set | Kind::String) => {
-                encode_members(kind, &pairs.into_iter().collect())
-            }
+            Kind::Hash => self.paged.inline_fields(self.source, pairs, true)?,
+            kind @ (Kind::Set | Kind::String) => encode_members(kind, &pairs.into_iter().collect()),
         };
         Ok((payload, next.map(Inspection::Salvage)))
     }

@@ -5,8 +5,10 @@
 //! the members in ascending order, each as a varint length and its bytes; in a hash the field's
 //! value follows in the same form. The other kinds are made of `Trees`. The payload of a large
 //! collection is the head of its pages, and a read that shows it puts the inline form in its place.
+//! A hash whose fields have TTLs has a form of its own (`hash.rs`).
 
 pub(crate) mod damage;
+pub(crate) mod hash;
 pub(crate) mod list;
 pub mod paged;
 pub(crate) mod parts;
@@ -20,11 +22,12 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
+use hash::Summary;
 use paged::Head;
 pub use score::Score;
 pub(crate) use trees::{Pair, Tree, Trees};
 
-use crate::causality::Entry;
+use crate::causality::{Entry, FIELD_TTLS_TAG};
 use crate::encoding::{put_varint, varint};
 
 /// The type of a value. A stored type.
@@ -51,7 +54,8 @@ impl Kind {
 
     /// The type of a stored value.
     pub fn of(entry: &Entry) -> Self {
-        Self::ALL.into_iter().find(|kind| kind.tag() == entry.tag).unwrap_or(Self::String)
+        let other = if entry.tag == FIELD_TTLS_TAG { Self::Hash } else { Self::String };
+        Self::ALL.into_iter().find(|kind| kind.tag() == entry.tag).unwrap_or(other)
     }
 
     /// The name that `TYPE` returns.
@@ -93,6 +97,11 @@ impl Kind {
             Self::SortedSet => 4,
             Self::Stream => 5,
         }
+    }
+
+    /// The tag under which such a value is stored.
+    pub(crate) fn tag_of(self, payload: &[u8]) -> u8 {
+        if Summary::split(self, payload).is_some() { FIELD_TTLS_TAG } else { self.tag() }
     }
 
     /// Every type but the string.
@@ -138,28 +147,26 @@ pub(crate) fn encode_set(members: &[Bytes]) -> Bytes {
 /// a JSON object, and a set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so
 /// nothing is lost. The head of a paged collection, which has none of its members, is `null`.
 pub fn shown(entry: &Entry) -> Bytes {
-    let kind = Kind::of(entry);
-    let (open, close) = match kind {
-        _ if Head::of(entry).is_some() => return Bytes::from_static(b"null"),
-        Kind::String => return entry.payload.clone(),
-        Kind::Hash => (b'{', b'}'),
-        Kind::List => return list::shown(&Trees::decode(&entry.payload)),
-        Kind::SortedSet => return sorted_set::shown(&Trees::decode(&entry.payload)),
-        Kind::Stream => return stream::shown(&Trees::decode(&entry.payload)),
-        Kind::Set => (b'[', b']'),
-    };
-    let mut text = vec![open];
-    for (name, value) in members(kind, &entry.payload) {
+    match Kind::of(entry) {
+        _ if Head::of(entry).is_some() => Bytes::from_static(b"null"),
+        Kind::String => entry.payload.clone(),
+        Kind::Hash => hash::shown(&entry.payload),
+        Kind::List => list::shown(&Trees::decode(&entry.payload)),
+        Kind::SortedSet => sorted_set::shown(&Trees::decode(&entry.payload)),
+        Kind::Stream => stream::shown(&Trees::decode(&entry.payload)),
+        Kind::Set => shown_set(&entry.payload),
+    }
+}
+
+fn shown_set(payload: &[u8]) -> Bytes {
+    let mut text = vec![b'['];
+    for (name, _) in members(Kind::Set, payload) {
         if text.len() > 1 {
             text.push(b',');
         }
         put_quoted(&mut text, name);
-        if kind == Kind::Hash {
-            text.push(b':');
-            put_quoted(&mut text, value);
-        }
     }
-    text.push(close);
+    text.push(b']');
     text.into()
 }
 
@@ -239,10 +246,16 @@ pub fn put_quoted(text: &mut Vec<u8>, bytes: &[u8]) {
 
 /// The names and values in the inline form of a hash or set.
 pub(crate) fn members(kind: Kind, mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    std::iter::from_fn(move || {
+    let mut count = usize::MAX;
+    if let Some((_, trees)) = Summary::split(kind, rest) {
+        rest = trees;
+        count = take_varint(&mut rest).and_then(|it| usize::try_from(it).ok()).unwrap_or(0);
+    }
+    let all = std::iter::from_fn(move || {
         let name = take_part(&mut rest)?;
         Some((name, if kind == Kind::Hash { take_part(&mut rest)? } else { &[] }))
-    })
+    });
+    all.take(count)
 }
 
 #[inline]

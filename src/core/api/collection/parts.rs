@@ -194,6 +194,8 @@ impl Reader<'_, '_> {
             stream_part(paged, source, found)?
         } else if kind == Kind::SortedSet {
             sorted_set::encode(&pairs.map(|it| Member::of(BY_NAME, it)).collect::<Vec<_>>())
+        } else if paged.has_field_ttls() {
+            paged.inline_fields(source, pairs.cloned().collect(), false)?
         } else {
             encode_members(kind, &pairs.cloned().collect())
         };

@@ -8,7 +8,7 @@
 //! # Using the commands
 //!
 //! A connection starts in RESP2, and `HELLO 3` switches to RESP3. Options and numbers are parsed as
-//! in Redis. `INFO` and `HELLO` report `peerage_version`, and `redis_version:7.2.4` for clients
+//! in Redis. `INFO` and `HELLO` report `peerage_version`, and `redis_version:7.4.0` for clients
 //! that detect features by it.
 //!
 //! A write that depends on the old value needs a majority of each key's replicas. The commands that

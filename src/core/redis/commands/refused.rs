@@ -3,13 +3,12 @@
 //! # Unsupported commands
 //!
 //! These commands apply nothing, and reply `-ERR NAME is not supported` with a reason. If a plain
-//! Redis 7.2 lacks it too, the error begins with `-ERR unknown command 'NAME'`, so that libraries
+//! Redis 7.4 lacks it too, the error begins with `-ERR unknown command 'NAME'`, so that libraries
 //! fall back.
 
 use super::{Command, Route};
 
-const FIELD_TTL: &str = "fields have no TTL of their own; EXPIRE sets one for the whole hash";
-const NEWER: &str = "it is newer than Redis 7.2; a script can do the same";
+const NEWER: &str = "it is newer than Redis 7.4; a script can do the same";
 const HYPERLOGLOG: &str = "it tests the internals of Redis; GET returns the registers";
 const ACL: &str = "users and their permissions are in the tokens file (`peerage token --help`)";
 const ADMIN: &str = "it comes in a later version; use INFO";
@@ -43,12 +42,8 @@ pub(super) const REFUSED: &[(&str, &[&str])] = &[
         "ft.tagvals", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vlinks", "vrandmember",
         "vrem", "vsetattr", "vsim",
     ]),
-    (FIELD_TTL, &[
-        "hexpire", "hexpireat", "hexpiretime", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime",
-        "hpttl", "httl", "hgetex", "hsetex",
-    ]),
     (OWN, &["kv.ring"]),
-    (NEWER, &["delex", "delifeq", "hgetdel", "msetex", "xackdel", "xdelex"]),
+    (NEWER, &["delex", "delifeq", "msetex", "xackdel", "xdelex"]),
     (ADMIN, &["latency", "lolwut"]),
     (DATABASES, &["swapdb"]),
     (HYPERLOGLOG, &["pfdebug", "pfselftest"]),
@@ -57,5 +52,5 @@ pub(super) const REFUSED: &[(&str, &[&str])] = &[
 /// Whether a command is refused, and a plain Redis of the reported version lacks it too. Libraries
 /// probe for such commands, and fall back only on the error of Redis.
 pub(crate) fn is_unknown_to_redis(command: &Command) -> bool {
-    matches!(command.route, Route::Refused(FIELD_TTL | NEWER | SEARCH | MODULES))
+    matches!(command.route, Route::Refused(NEWER | SEARCH | MODULES))
 }

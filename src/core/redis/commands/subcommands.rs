@@ -24,7 +24,7 @@ pub(super) const CLIENT: &[Subcommand] = &[
         "kill",
         -3,
         "addr|filter [value ...]",
-        "closes connections of this node, by ID, ADDR, LADDR, TYPE, USER and SKIPME",
+        "closes connections of this node, by ID, ADDR, LADDR, TYPE, USER, MAXAGE and SKIPME",
     ),
     sub("list", -2, "[TYPE type|ID id ...]", "lists the connections of this node"),
     sub("no-evict", 3, "ON|OFF", "accepted for compatibility; clients are never evicted"),

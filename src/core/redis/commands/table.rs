@@ -15,6 +15,7 @@ const FAMILIES: &[(&str, &[Command])] = &[
     ("bitmap", bits::COMMANDS),
     ("hyperloglog", hyperloglog::COMMANDS),
     ("hash", hashes::COMMANDS),
+    ("hash", hashes::ttls::COMMANDS),
     ("list", lists::COMMANDS),
     ("list", lists::BLOCKING),
     ("set", sets::COMMANDS),

@@ -24,7 +24,7 @@ pub(super) fn look(
     keyspace.open(&keyspace.key_of(arguments)?, kind, |collection| Ok(answer(collection)?))
 }
 
-/// HLEN, SCARD and ZCARD.
+/// SCARD and ZCARD.
 pub(super) fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, kind: Kind) -> Outcome {
     length(keyspace, (&arguments.key(1)?, kind)).map(Value::count)
 }
@@ -33,17 +33,10 @@ pub(super) fn length(
     keyspace: &mut Keyspace<'_>,
     (key, kind): (&Key, Kind),
 ) -> Result<usize, Refusal> {
-    keyspace.open(key, kind, |collection| Ok(collection.len(collection.trees.element_tree())))
-}
-
-/// HDEL and SREM.
-pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, kind: Kind) -> Outcome {
-    look(keyspace, (arguments, kind), |collection| {
-        let mut removed = 0;
-        for index in 2..arguments.len() {
-            removed += usize::from(collection.remove(MEMBERS, arguments.at(index))?.is_some());
-        }
-        Ok(Value::count(removed))
+    keyspace.open(key, kind, |collection| {
+        Ok(collection
+            .len(collection.trees.element_tree())
+            .saturating_sub(collection.trees.stale_fields()))
     })
 }
 
@@ -81,8 +74,15 @@ pub(super) fn pick(
         }
     }
     keyspace.open(key, kind, |collection| {
-        let mut members = Vec::new();
+        // For each stale field of a hash, the number of other fields before it.
+        let (mut members, mut gaps) = (Vec::new(), Vec::new());
+        if collection.trees.stale_fields() > 0 {
+            for name in collection.stale_names()? {
+                gaps.push(collection.rank(MEMBERS, &name)?.saturating_sub(gaps.len()));
+            }
+        }
         for rank in ranks {
+            let rank = rank + gaps.partition_point(|&before| before <= rank);
             members.extend(collection.members(rank..rank + 1)?);
         }
         Ok(members)

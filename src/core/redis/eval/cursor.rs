@@ -15,8 +15,8 @@ use crate::api::collection::{Kind, Pair, Tree};
 use crate::planted::{Bug, planted};
 
 /// The steps for finding one key or rank, and for changing a pair there.
-const SEEK_STEPS: u64 = 16;
-const CHANGE_STEPS: u64 = 16;
+pub(super) const SEEK_STEPS: u64 = 16;
+pub(super) const CHANGE_STEPS: u64 = 16;
 /// The bytes of a page that are loaded in one step, and the steps for looking it up.
 const PAGE_BYTES_PER_STEP: usize = 8;
 const PAGE_STEPS: u64 = 24;
@@ -86,10 +86,10 @@ impl Cursor<'_> {
         self.run((SEEK_STEPS, key.len()), |trees, source| trees.value(source, tree, key))
     }
 
-    /// Whether a pair of the first tree is an element, and not a stale name of a sorted set.
+    /// Whether a pair of the first tree is an element, and not a stale name or field.
     pub(super) fn is_live(&mut self, name: &[u8], value: &Bytes) -> Result<bool, Fault> {
         if !self.trees.has_stale_names() || planted(Bug::StaleNameCounts) {
-            return Ok(true);
+            return Ok(!self.is_stale_field(name)?);
         }
         let member = Member::of(BY_NAME, &(Bytes::copy_from_slice(name), value.clone()));
         Ok(self.get(BY_SCORE, &member.pair(BY_SCORE).0)?.is_some())
@@ -226,7 +226,7 @@ impl Cursor<'_> {
     }
 
     /// Pays steps and bytes for an operation, and runs it.
-    fn run<R: Default>(
+    pub(super) fn run<R: Default>(
         &mut self,
         (steps, bytes): (u64, usize),
         operation: impl FnOnce(&mut Paged, &mut PageSource<'_>) -> Result<R, Miss>,

@@ -18,7 +18,7 @@ mod cursor;
 mod dump_tests;
 #[cfg(test)]
 mod fuzz;
-pub(super) mod hashes;
+pub(crate) mod hashes;
 pub(super) mod hyperloglog;
 pub(super) mod keyless;
 pub(super) mod keys;

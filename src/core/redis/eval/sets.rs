@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::collections::{MEMBERS, count, length, look, pick, pick_count, remove};
+use super::collections::{MEMBERS, count, length, look, pick, pick_count};
 use super::scans::scan;
 use super::{Keyspace, Outcome};
 use crate::api::collection::Kind::Set;
@@ -57,7 +57,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("source destination member", "moves a member to another set"),
     removal("spop", -2, pop).says("key [count]", "removes random members and returns them"),
     read("srandmember", -2, random_members).says("key [count]", "returns random members"),
-    removal("srem", -3, |keyspace, it| remove(keyspace, it, Set))
+    removal("srem", -3, remove)
         .merges(|it| Ok(Edit::Remove { kind: Set, names: it.bytes_from(2).collect() }))
         .says("key member [member ...]", "removes members; returns how many existed"),
     read("sscan", -3, |keyspace, it| scan(keyspace, it, Set))
@@ -69,6 +69,16 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .keys(1, -1, 1)
         .says("destination key [key ...]", "stores the result of SUNION"),
 ];
+
+fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    look(keyspace, (arguments, Set), |set| {
+        let mut removed = 0;
+        for index in 2..arguments.len() {
+            removed += usize::from(set.remove(MEMBERS, arguments.at(index))?.is_some());
+        }
+        Ok(Value::count(removed))
+    })
+}
 
 fn members(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::Set(

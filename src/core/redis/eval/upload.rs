@@ -14,7 +14,7 @@ use crate::api::collection::sorted_set::{BY_NAME, BY_SCORE, Member};
 use crate::api::collection::stream::{
     CONSUMERS, ENTRIES, GROUPS, METADATA, Metadata, PENDING, PENDING_BY_CONSUMER,
 };
-use crate::api::collection::{Kind, Pair, Tree, list};
+use crate::api::collection::{Kind, Pair, Tree, hash, list};
 use crate::api::{Fault, Upload};
 use crate::bounds::Bound;
 use crate::limits::COLLECTION_PAGE_BYTES;
@@ -49,7 +49,12 @@ pub(super) fn add(
         let mut part = Paged::open(*kind, payload.clone(), COLLECTION_PAGE_BYTES);
         let mut pairs =
             |tree| part.range(&mut |_| Err(Miss::Cold), tree, 0..usize::MAX).unwrap_or_default();
-        keyspace.open(after, *kind, |cursor| Ok(merge(cursor, *kind, &mut pairs)?))?;
+        keyspace.open(after, *kind, |cursor| {
+            if *kind == Kind::Hash {
+                return Ok(merge_fields(cursor, payload)?);
+            }
+            Ok(merge(cursor, *kind, &mut pairs)?)
+        })?;
     }
     if let Some(expiry) = upload.finish
         && let Some(mut stored) = keyspace.take(after)
@@ -59,6 +64,12 @@ pub(super) fn add(
     }
     keyspace.set_expiry(after, keyspace.unix_ms() + Bound::UploadIdleMs.get().max(gap_ms));
     Ok(())
+}
+
+fn merge_fields(hash: &mut Cursor<'_>, part: &Bytes) -> Result<(), Fault> {
+    hash::fields(part).try_for_each(|(name, (value, expiry_ms))| {
+        hash.set_field(&name, &value, expiry_ms).map(drop)
+    })
 }
 
 fn merge(

@@ -7,8 +7,9 @@
 use bytes::Bytes;
 
 use super::reader::checksum;
-use super::{FUNCTION, Reader, Templates, Text, Value, writer};
+use super::{FUNCTION, Reader, Templates, Text, Value, ValueWriter, writer};
 use crate::api::collection::Kind;
+use crate::api::collection::hash::Summary;
 use crate::limits::{FUNCTION_BYTES_MAX, RESTORE_BYTES_MAX};
 use crate::redis::eval::Meter;
 use crate::redis::{Refusal, aborted, error, whole};
@@ -22,7 +23,7 @@ pub(crate) const FRAMING_BYTES: usize = 1 + 5 + 2 + 8;
 #[derive(Debug)]
 pub(crate) struct Restored {
     pub(crate) kind: Kind,
-    /// A string, or the inline form of a collection.
+    /// A string, or the inline form of a collection. A hash whose fields have expired has none.
     pub(crate) inline: Bytes,
     /// The length of its longest element.
     pub(crate) longest: usize,
@@ -30,9 +31,15 @@ pub(crate) struct Restored {
 
 /// The payload for a string, or for the inline form of a collection.
 pub(crate) fn of_value(kind: Kind, inline: &Bytes) -> Bytes {
-    let mut records = vec![writer::encoding(kind)];
-    writer::put_value(&mut records, kind, inline);
-    seal(records)
+    let has_field_ttls = Summary::split(kind, inline).is_some();
+    let mut value = ValueWriter::new(kind).with_field_ttls(has_field_ttls);
+    value.add(inline);
+    let mut records = vec![value.encoding()];
+    let (bytes, order) = value.finish();
+    for range in order {
+        records.extend_from_slice(&bytes[range]);
+    }
+    seal_as(records, if has_field_ttls { writer::FIELD_TTLS_VERSION } else { writer::VERSION })
 }
 
 /// The payload for the sources of libraries.
@@ -45,8 +52,12 @@ pub(crate) fn of_libraries<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Bytes
     seal(records)
 }
 
-pub(crate) fn seal(mut records: Vec<u8>) -> Bytes {
-    records.extend(writer::VERSION.to_le_bytes());
+pub(crate) fn seal(records: Vec<u8>) -> Bytes {
+    seal_as(records, writer::VERSION)
+}
+
+fn seal_as(mut records: Vec<u8>, version: u16) -> Bytes {
+    records.extend(version.to_le_bytes());
     records.extend(checksum(0, &records).to_le_bytes());
     records.into()
 }
@@ -68,9 +79,11 @@ pub(crate) fn read_value(payload: &[u8], meter: &Meter, unix_ms: u64) -> Result<
     }
     if loss.is_some() {
         return Err(error(
-            "Bad data format: the value uses features that are newer than Redis 7.2, such as the \
-             TTLs of hash fields",
+            "Bad data format: the value uses features that are newer than Redis 7.4",
         ));
+    }
+    if kind == Kind::Hash && bytes == b"{}" && matches!(encoding, 22 | 24 | 25) {
+        return Ok(Restored { kind, longest: 0, inline: Bytes::new() });
     }
     if kind == Kind::String {
         return Ok(Restored { kind, longest: bytes.len(), inline: bytes.into() });

@@ -6,7 +6,7 @@
 //! | `reader`, `packed` | numbers, strings and the checksum; many elements in one string |
 //! | `value`, `stream`, `template`, `skip` | reading a value in any encoding |
 //! | `text` | the JSON text that reading a collection yields |
-//! | `writer/` | writing a value or a file, in encodings that Redis 7.0 and later can read |
+//! | `writer/` | writing a value or a file, for Redis 7.0, or for 7.4 if fields have TTLs |
 //! | `dump` | the payload of `DUMP`: a value, a version and a checksum |
 
 pub(crate) mod dump;
@@ -20,11 +20,12 @@ mod value;
 pub(crate) mod writer;
 
 pub use super::functions::{LIBRARIES_KEY, replaces_library};
+pub use super::whole::{has_field_ttls, parse_fields};
 pub use reader::{Reader, corrupt};
 pub use stream::lost_of_stream;
 pub use template::Templates;
 pub use text::Text;
-pub use value::{Value, lost_field_ttls};
+pub use value::Value;
 pub use writer::{FileWriter, LibraryChanges, ValueWriter};
 
 /// Begins what modules have attached to the next key.

@@ -1,5 +1,6 @@
 //! Builds the JSON text in which a node takes a whole collection.
 
+use crate::api::collection::hash::FIELD_EXPIRY_MS_MAX;
 use crate::api::collection::put_quoted;
 
 /// About the memory that a parsed string takes besides its bytes.
@@ -97,6 +98,18 @@ impl Text {
         self.string(name);
         self.raw(":");
         self.string(value);
+    }
+
+    /// A field of a hash with its expiry time, or with 0 for none.
+    pub fn field(&mut self, name: &[u8], value: &[u8], expiry_ms: u64) {
+        if expiry_ms == 0 {
+            return self.member(name, value);
+        }
+        self.string(name);
+        self.raw(":[");
+        self.string(value);
+        // Valkey allows later times.
+        self.raw(&format!(",{}]", expiry_ms.min(FIELD_EXPIRY_MS_MAX)));
     }
 
     /// The text, unless it was too long.

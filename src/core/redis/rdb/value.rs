@@ -26,8 +26,6 @@ struct Decoder<'a, R> {
     text: &'a mut Text,
     /// Fields that have expired by this time are left out.
     unix_ms: u64,
-    /// The fields of a hash that have a TTL of their own.
-    field_ttls: u64,
     /// The earliest expiry of a field.
     first_expiry_ms: i64,
     templates: &'a Templates,
@@ -76,8 +74,7 @@ impl Value {
         (templates, unix_ms): (&Templates, u64),
         text: &mut Text,
     ) -> io::Result<Result<Self, String>> {
-        let mut decoder =
-            Decoder { reader, text, unix_ms, field_ttls: 0, first_expiry_ms: 0, templates };
+        let mut decoder = Decoder { reader, text, unix_ms, first_expiry_ms: 0, templates };
         let mut loss = None;
         let (kind, bytes) = match encoding {
             0 => (Kind::String, Ok(decoder.reader.string()?)),
@@ -96,7 +93,6 @@ impl Value {
             }
             _ => (decoder.collection(encoding)?, decoder.text.take()),
         };
-        let loss = loss.or(lost_field_ttls(decoder.field_ttls));
         if reader.has_skipped {
             return Ok(Err(format!("it has a string of more than {VALUE_BYTES_CEILING} bytes")));
         }
@@ -171,10 +167,7 @@ impl<R: Read> Decoder<'_, R> {
             // Valkey writes the expiry after the value, and -1 for none.
             expiry_ms = Some(self.reader.time_ms()?).filter(|&ms| ms >= 0);
         }
-        if !expiry_ms.is_some_and(|ms| has_passed(ms, self.unix_ms)) {
-            self.text.member(&name, &value);
-            self.field_ttls += u64::from(expiry_ms.is_some());
-        }
+        put_field(self.text, (&name, &value), expiry_ms, self.unix_ms);
         Ok(())
     }
 
@@ -201,21 +194,21 @@ impl<R: Read> Decoder<'_, R> {
         unpack(self.reader, packing, |packed| {
             let (name, value) = (packed.element()?, packed.element()?);
             let expiry_ms = if has_ttls { packed.integer()? } else { 0 };
-            if expiry_ms == 0 || !has_passed(expiry_ms, self.unix_ms) {
-                self.text.member(&name, &value);
-                self.field_ttls += u64::from(expiry_ms != 0);
-            }
+            put_field(
+                self.text,
+                (&name, &value),
+                Some(expiry_ms).filter(|&ms| ms != 0),
+                self.unix_ms,
+            );
             Ok(())
         })
     }
 }
 
-/// What is lost of a hash in which so many fields have a TTL.
-pub fn lost_field_ttls(count: u64) -> Option<String> {
-    let fields = if count == 1 { "field" } else { "fields" };
-    (count > 0).then(|| format!("the hash is copied without the TTLs of {count} {fields}"))
-}
-
-fn has_passed(expiry_ms: i64, unix_ms: u64) -> bool {
-    u64::try_from(expiry_ms).unwrap_or(0) <= unix_ms
+/// Adds a field of a hash, unless it has expired by `unix_ms`.
+fn put_field(text: &mut Text, (name, value): (&[u8], &[u8]), expiry_ms: Option<i64>, unix_ms: u64) {
+    let expiry_ms = expiry_ms.map(|ms| u64::try_from(ms).unwrap_or(0));
+    if expiry_ms.is_none_or(|ms| ms > unix_ms) {
+        text.field(name, value, expiry_ms.unwrap_or(0));
+    }
 }

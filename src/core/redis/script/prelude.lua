@@ -77,7 +77,7 @@ end
 
 redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
-redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.2.4", 0x070204
+redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.4.0", 0x070400
 function redis.replicate_commands() return true end
 function redis.breakpoint() return false end
 function redis.debug() end

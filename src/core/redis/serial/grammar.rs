@@ -47,7 +47,10 @@ impl Grammar {
     /// Commands that give a key something for the commands of a topic to work on.
     pub fn fill(&mut self, topic: &str, key: u64) -> Vec<Vec<String>> {
         let lines: &[&str] = match topic {
-            "hash" => &["HSET key 1 value field value field value"],
+            "hash" => &[
+                "HSET key 1 value field value field value",
+                "HPEXPIRE key milliseconds FIELDS 2 field field",
+            ],
             "list" => &["RPUSH key element element element element"],
             "set" => &["SADD key member member member member"],
             "sorted-set" => &["ZADD key score member score member score member score member"],

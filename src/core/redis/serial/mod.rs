@@ -6,14 +6,14 @@
 mod grammar;
 mod rows;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::eval::{self, Effect, Environment, Keyspace, Stored};
 use super::transaction::Builder;
 use super::{Arguments, Evaluated, Value, commands};
-use crate::api::collection::Kind;
+use crate::api::collection::{Kind, hash};
 use crate::api::transaction::Statement;
 use crate::api::{PlacedBucket, databases};
 use crate::hash::Key;
@@ -32,11 +32,29 @@ pub struct SerialStore {
 pub struct SerialValue {
     kind: &'static str,
     payload: Bytes,
-    /// When it expires; 0 means never.
+    /// When the key expires; 0 means never.
     pub expiry_ms: u64,
 }
 
+impl SerialValue {
+    /// The times at which fields expire, if it is a hash.
+    pub fn field_expiries(&self) -> BTreeSet<u64> {
+        let fields = (self.kind == Kind::Hash.name()).then(|| hash::fields(&self.payload));
+        fields.into_iter().flatten().map(|(_, (_, at_ms))| at_ms).filter(|&it| it != 0).collect()
+    }
+}
+
 impl SerialStore {
+    /// Removes the fields of a hash that expire at exactly this time, which no command does.
+    pub fn expire_fields(&mut self, key: &Key, expiry_ms: u64) {
+        let Some(value) = self.values.get_mut(key) else { return };
+        let others = hash::fields(&value.payload).filter(|(_, (_, at_ms))| *at_ms != expiry_ms);
+        value.payload = hash::encode(&others.collect(), value.expiry_ms);
+        if value.payload.is_empty() {
+            self.values.remove(key);
+        }
+    }
+
     /// Runs one command in a numbered database.
     pub fn run(&mut self, database: usize, words: &[String], unix_ms: u64) -> Evaluated {
         let result = self.try_run(database, &Statement::new(words.iter()), unix_ms);
@@ -64,6 +82,7 @@ impl SerialStore {
             match effect {
                 Effect::Delete { .. } => self.values.remove(&key),
                 Effect::Store { kind, payload, expiry_ms, .. } => {
+                    let expiry_ms = hash::key_expiry_ms(kind, &payload, expiry_ms);
                     self.values.insert(key, SerialValue { kind: kind.name(), payload, expiry_ms })
                 }
                 Effect::StoreInPages { .. } => unreachable!("the environment has no pages"),

@@ -45,6 +45,20 @@ const FORMS: &[(&str, &str)] = &[
         "key value [NX|XX] [GET] [PX milliseconds] / key value [IFEQ old] [GET] [KEEPTTL] / \
          key value EXAT unix-time-seconds / key value PXAT 1",
     ),
+    ("hexpire", "key seconds [NX|XX|GT|LT] FIELDS 2 field field"),
+    ("hexpireat", "key unix-time-seconds [NX|XX|GT|LT] FIELDS 2 field field"),
+    (
+        "hpexpire",
+        "key milliseconds [NX|XX] FIELDS 2 field field / key milliseconds FIELDS 5 1 2 3 4 5",
+    ),
+    ("hpexpireat", "key unix-time-milliseconds|1 [NX|XX|GT|LT] FIELDS 2 field field"),
+    ("hexpiretime hgetdel hpersist hpexpiretime hpttl httl", "key FIELDS 2 field field"),
+    ("hgetex", "key PERSIST FIELDS 1 field / key PX milliseconds FIELDS 2 field field"),
+    (
+        "hsetex",
+        "key [FNX|FXX] PX milliseconds FIELDS 2 field value field value / \
+         key [KEEPTTL] FIELDS 1 field value / key PXAT 1 FIELDS 1 field value",
+    ),
     ("restore", "key 0|milliseconds payload [REPLACE]"),
     ("memory", "USAGE key"),
     ("object", "REFCOUNT key"),

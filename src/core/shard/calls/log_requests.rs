@@ -101,7 +101,13 @@ pub(crate) fn submit_keyed(
 /// Has the log read a key, which deletes it if it has expired. The read gets the time of a write,
 /// because the leader drops the event `expired` of a request that has timed out.
 pub(crate) fn delete_if_expired(cx: &mut Context<'_>, key: Key) -> Result<(), Fault> {
-    let (origin, left_ms) = (cx.nobody(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
+    let origin = cx.nobody();
+    read_in_log(cx, origin, key)
+}
+
+/// The same for a caller that waits for the answer.
+pub(crate) fn read_in_log(cx: &mut Context<'_>, origin: Origin, key: Key) -> Result<(), Fault> {
+    let left_ms = cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS);
     submit_keyed(cx, origin, Request { left_ms, ..Request::new(Op::Get { key }) })
 }
 

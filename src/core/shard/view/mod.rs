@@ -15,7 +15,7 @@ use std::sync::Arc;
 use crate::api::{Fault, Merge, Mode};
 use crate::causality::NodeId;
 use crate::cluster::{Layout, Phase, RefusedRequests, View};
-use crate::hash::{BucketId, Key, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::protocol::{Nack, describe_refusal, overloaded};
 pub(crate) use level::{Demand, announces_expiry_by_log, resolve_level};
 pub(crate) use plan::{Facts, Path, is_ordered_change, plan_at_leader};
@@ -206,6 +206,13 @@ impl ShardView {
     pub(crate) fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
         let (Some(layout), Some(me)) = (self.layout(), self.me()) else { return Vec::new() };
         layout.fallbacks_in(partition, layout.site_of(me))
+    }
+
+    /// Whether this node is the first replica of a token that it can reach.
+    pub(crate) fn is_first_replica(&self, token: Token) -> bool {
+        let Some(layout) = self.layout() else { return false };
+        let mut replicas = layout.replica_set(token.partition(layout.partitions)).iter().copied();
+        replicas.find(|&node| self.is_me(node) || self.reaches(node)) == self.me()
     }
 
     /// Whether a key's siblings are kept until a write supersedes them.

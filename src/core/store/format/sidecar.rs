@@ -51,7 +51,8 @@
 //! 5. the newest `ClockAdopt` of each partition (LSN, location);
 //! 6. the newest control record of each slot (LSN, location, body);
 //! 7. for each record with a TTL: partition, token and earliest expiry time; the time 0 marks a
-//!    record to examine at startup, such as the head of a large convergent collection;
+//!    record to examine at startup, such as the head of a large convergent collection; a time
+//!    plus 2^63 is that of the next field of a hash;
 //! 8. for each record with a request id: partition, LSN, token and stamp;
 //! 9. for each refusal record of a request id: partition, token, key, LSN, and whether it is in
 //!    force;
@@ -70,8 +71,9 @@ use super::record::{
 use super::segment::{FORMAT, SEGMENT_HEADER_BYTES, Segment};
 use super::value::{Reference, Value};
 use super::votes::decode_votes;
+use crate::api::collection::hash::next_field_expiry_ms;
 use crate::api::convergent::spans::is_span;
-use crate::causality::{NodeId, PartitionClock};
+use crate::causality::{FIELD_TTLS_TAG, NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
@@ -90,6 +92,9 @@ const ENTRY_BYTES: usize = 40;
 const METADATA_BYTES_TYPICAL: usize = 64 * 1024;
 /// The size of the trailer: the length of `Metadata`, and the checksum.
 const TAIL_BYTES: usize = 8;
+
+/// Is set in the time at which a field of a hash expires, and not its key.
+pub(in crate::store) const FIELD_TIME: u64 = 1 << 63;
 
 /// The index entry for one write or tombstone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -283,6 +288,12 @@ impl Summary {
         // Nothing else leads the sweeper to a split collection whose chunks are all gone.
         if !has_garbage && entries.iter().any(is_span) {
             self.expiring.push((record.partition, header.token, 0));
+        }
+        for entry in entries {
+            let is_unread = Reference::of(entry).is_some_and(|it| it.tag == FIELD_TTLS_TAG);
+            if let Some(at_ms) = is_unread.then_some(0).or_else(|| next_field_expiry_ms(entry)) {
+                self.expiring.push((record.partition, header.token, at_ms | FIELD_TIME));
+            }
         }
         if let Some(stamp) = record.stamp {
             self.stamps.push((record.partition, header.lsn, header.token, stamp));

@@ -26,7 +26,7 @@ use crate::store::format::location::Location;
 use crate::store::format::record::{Clocks, Kind, Seed, fold};
 use crate::store::format::segment::Segment;
 use crate::store::format::segment_reader::Contents;
-use crate::store::format::sidecar::{Draft, State, Summary};
+use crate::store::format::sidecar::{Draft, FIELD_TIME, State, Summary};
 use crate::store::format::value::ValueId;
 use crate::store::messages::{CorruptRegion, Corruption, RecoveredShard, WalConfig};
 use crate::store::table::index::{Entry, PositionHint};
@@ -266,8 +266,8 @@ impl Replay {
         let mut with_ttl = Vec::new();
         for &(partition, token, expiry_ms) in &summary.expiring {
             let (Some(pass), shard) = (due(token), self.shard_of(partition)) else { continue };
-            self.passes[pass][shard].expiring.push((token, expiry_ms));
-            with_ttl.extend((expiry_ms != 0).then_some(token));
+            self.passes[pass][shard].expiring.push((token, expiry_ms & !FIELD_TIME));
+            with_ttl.extend((1..FIELD_TIME).contains(&expiry_ms).then_some(token));
         }
         with_ttl.sort_unstable();
         for &draft in &summary.drafts {

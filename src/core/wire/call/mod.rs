@@ -23,11 +23,12 @@ use super::diagnostics::{AuditEvent, Excerpt, Timeline};
 use super::stats::CommandId;
 use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::access::scope::AccessScope;
+use crate::api::collection::hash::next_field_expiry_ms;
 use crate::api::{
     Access, Attempt, Command, Consistency, Fault, Op, Page, Read, Reply, Request, RequestId, Scan,
     Transaction, Variation,
 };
-use crate::causality::Entry;
+use crate::causality::{Entry, FIELD_TTLS_TAG, has_expired};
 use crate::cluster::View;
 use crate::hash::{self, BucketId, Key, Token};
 use crate::limits::{
@@ -654,11 +655,12 @@ impl Replies {
     }
 
     /// The time at which its reads are shown. A connection cannot make an expiry durable, so a
-    /// strict read whose value has expired on the way is dated just before that.
+    /// strict read whose value or field has expired on the way is dated just before that.
     #[inline]
     pub(super) fn shown_at(&self, now: Now, level: pages::Level, view: &View) -> Now {
         let values = self.as_slice().iter().filter_map(Reply::read).flat_map(|it| &it.siblings);
-        let first_ms = values.filter(|it| it.is_expired(now.unix_ms)).map(|it| it.expiry_ms).min();
+        let ends = values.flat_map(|it| [it.expiry_ms, next_field_expiry_ms(it).unwrap_or(0)]);
+        let first_ms = ends.filter(|&at_ms| has_expired(at_ms, now.unix_ms)).min();
         match (first_ms, &view.layout) {
             (Some(at_ms), Some(layout)) if level.makes_expiry_durable(layout) => {
                 Now { unix_ms: at_ms - 1, ..now }
@@ -736,24 +738,29 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
     match reply {
         Reply::Searched(searched) => searched.hide_expired(unix_ms),
         Reply::Read(read) => {
-            if !read.siblings.iter().all(is_live) {
-                sometimes!("a value was over when it was shown");
+            if !read.siblings.iter().all(|it| is_live(it) && it.tag != FIELD_TTLS_TAG) {
+                sometimes!(
+                    "a value was over when it was shown",
+                    !read.siblings.iter().all(is_live)
+                );
                 read.hide_expired(unix_ms);
+                show_key_expiries(&mut read.siblings);
             }
         }
         Reply::Part { read, .. } => read.hide_expired(unix_ms),
         Reply::Conflicts(conflicts) => {
             for (_, siblings) in &mut conflicts.items {
                 siblings.retain(is_live);
+                show_key_expiries(siblings);
             }
             conflicts.items.retain(|(_, siblings)| siblings.len() > 1);
         }
         // A page's keys were checked for expiry when the page was built.
-        Reply::Page(_)
-        | Reply::Written(_)
+        Reply::Page(page) => show_items(&mut page.items),
+        Reply::Changes(batch) => show_items(&mut batch.items),
+        Reply::Written(_)
         | Reply::Unchanged { .. }
         | Reply::Evaluated { .. }
-        | Reply::Changes(_)
         | Reply::Degraded(_)
         | Reply::BatchWritten { .. }
         | Reply::Count(_)
@@ -767,6 +774,16 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
         | Reply::Outcome(_)
         | Reply::Fault(_) => {}
     }
+}
+
+fn show_items(items: &mut [(Key, Option<Read>)]) {
+    for read in items.iter_mut().filter_map(|(_, read)| read.as_mut()) {
+        show_key_expiries(&mut read.siblings);
+    }
+}
+
+fn show_key_expiries(siblings: &mut [Entry]) {
+    siblings.iter_mut().for_each(Entry::show_key_expiry);
 }
 
 impl Many {

@@ -179,7 +179,7 @@ fn resp3_has_maps_sets_and_a_null() {
     let mut world = World::new();
     let hello = world.say(&command(&["HELLO", "3", "SETNAME", "me"]));
     assert!(hello.starts_with("%8\r\n$6\r\nserver\r\n$5\r\nredis\r\n"), "{hello}");
-    assert!(hello.contains("$7\r\nversion\r\n$5\r\n7.2.4\r\n$5\r\nproto\r\n:3\r\n"), "{hello}");
+    assert!(hello.contains("$7\r\nversion\r\n$5\r\n7.4.0\r\n$5\r\nproto\r\n:3\r\n"), "{hello}");
     check_on(
         &mut world,
         &[
@@ -234,7 +234,7 @@ fn a_hello_that_is_refused_changes_nothing() {
 fn info_has_what_clients_look_for() {
     let mut world = World::new();
     let all = world.say(&command(&["INFO"]));
-    for line in ["redis_version:7.2.4", "loading:0", "role:master", "tcp_port:6379", "# Keyspace"] {
+    for line in ["redis_version:7.4.0", "loading:0", "role:master", "tcp_port:6379", "# Keyspace"] {
         assert!(all.contains(&format!("{line}\r\n")), "{line} in {all}");
     }
     let replication = world.say(&command(&["info", "replication"]));

@@ -25,6 +25,8 @@ const FAILURES: &[&str] = &[
 ];
 /// The first bytes of the dumps of streams, which hold the times of deliveries.
 const STREAM_TYPES: [char; 3] = ['\x0f', '\x13', '\x15'];
+/// The same for a hash with the expiry times of its fields.
+const HASH_WITH_TTLS: char = '\x18';
 
 pub(super) fn is_result(reply: &Reply) -> bool {
     !matches!(reply, Reply::Error(line) if FAILURES.iter().any(|phrase| line.contains(phrase)))
@@ -38,15 +40,13 @@ pub(super) fn is_unknown(reply: &Reply) -> bool {
 pub(super) fn describe(command: &[String], reply: &Reply) -> String {
     let name = command[0].as_str();
     match (name, reply) {
-        ("TTL" | "PTTL" | "EXPIRETIME" | "PEXPIRETIME", Reply::Text(_)) => {
-            let Some(number) = reply.number() else { return whole(reply) };
-            let seconds = if name.starts_with('P') { number / 1_000 } else { number };
-            let start_s = if name.ends_with("TIME") { UNIX_MS_START / 1_000 } else { 0 };
-            let long_ttls = (seconds.saturating_sub(start_s) + LONG_TTL_S / 2) / LONG_TTL_S;
-            format!("about {} s", long_ttls * LONG_TTL_S)
+        ("TTL" | "PTTL" | "EXPIRETIME" | "PEXPIRETIME", Reply::Text(_)) => expiry(name, reply),
+        ("HTTL" | "HPTTL" | "HEXPIRETIME" | "HPEXPIRETIME", Reply::Array(items)) => {
+            items.iter().map(|item| expiry(&name[1..], item)).collect::<Vec<_>>().join(", ")
         }
         ("MEMORY", Reply::Text(_)) => String::from("a size"),
         ("DUMP", Reply::Text(dump)) if dump.starts_with(STREAM_TYPES) => String::from("a stream"),
+        ("DUMP", Reply::Text(dump)) if dump.starts_with(HASH_WITH_TTLS) => String::from("a hash"),
         ("SPOP" | "SRANDMEMBER" | "HRANDFIELD" | "ZRANDMEMBER", Reply::Array(members)) => {
             sorted(members, 1)
         }
@@ -55,6 +55,15 @@ pub(super) fn describe(command: &[String], reply: &Reply) -> String {
         }
         _ => whole(reply),
     }
+}
+
+/// The reply to `TTL` or one of its relatives, in multiples of the long TTL.
+fn expiry(name: &str, reply: &Reply) -> String {
+    let Some(number) = reply.number() else { return whole(reply) };
+    let seconds = if name.starts_with('P') { number / 1_000 } else { number };
+    let start_s = if name.ends_with("TIME") { UNIX_MS_START / 1_000 } else { 0 };
+    let long_ttls = (seconds.saturating_sub(start_s) + LONG_TTL_S / 2) / LONG_TTL_S;
+    format!("about {} s", long_ttls * LONG_TTL_S)
 }
 
 fn whole(reply: &Reply) -> String {

@@ -3,7 +3,7 @@
 //!
 //! * A plain read may show a plain write that is still in flight and that a later read misses. So
 //!   the read may take its place as late as the end of that write.
-//! * Each node hides an expired value by its own clock.
+//! * Each node hides an expired value or field by its own clock.
 //! * A key of an evicting bucket may go at any time, but then stays away.
 
 use peerage_core::api::databases;
@@ -32,6 +32,9 @@ pub(super) struct Call {
     /// How the call was sent, for reports.
     pub(super) label: String,
 }
+
+/// What a call may find, with the keys in which only its node takes something to have expired.
+type View<'k> = (SerialStore, Vec<&'k Key>);
 
 pub(super) struct SerialRun<'a> {
     /// The history, in which each TTL names the call that has set it.
@@ -68,7 +71,7 @@ impl Call {
     /// Whether one of its commands has this relative TTL in milliseconds.
     fn has_ttl(&self, ttl_ms: &str) -> bool {
         self.commands.iter().any(|command| match command[0].as_str() {
-            "PEXPIRE" | "PSETEX" | "RESTORE" => command[2] == ttl_ms,
+            "HPEXPIRE" | "PEXPIRE" | "PSETEX" | "RESTORE" => command[2] == ttl_ms,
             _ => command.windows(2).any(|pair| pair[0] == "PX" && pair[1] == ttl_ms),
         })
     }
@@ -111,9 +114,11 @@ impl Model for SerialRun<'_> {
     }
 
     fn step(&self, store: &SerialStore, call: &Call, _by_us: u64) -> Vec<SerialStore> {
-        // What the call may find, each with the keys that only its node takes to have expired.
-        let mut views: Vec<(SerialStore, Vec<&Key>)> = vec![(store.clone(), Vec::new())];
+        let mut views: Vec<View<'_>> = vec![(store.clone(), Vec::new())];
         for (key, value) in store.values.iter().filter(|(key, _)| call.may_use(&key.bytes)) {
+            for expiry_ms in value.field_expiries() {
+                self.expire_fields(&mut views, call, key, expiry_ms);
+            }
             let expiry = self.expiry(value.expiry_ms).filter(|span| span.0 <= call.ended_us);
             if expiry.is_some() || self.evicts && key.bucket == databases()[0] {
                 let mut without = views.clone();
@@ -127,10 +132,12 @@ impl Model for SerialRun<'_> {
                 views.append(&mut without);
             }
         }
-        let run = |(view, hidden): (SerialStore, Vec<&Key>)| {
+        let run = |(view, hidden): View<'_>| {
             let mut after = call.run(view)?;
             for key in hidden {
-                after.values.entry(key.clone()).or_insert_with(|| store.values[key].clone());
+                if call.is_read() || !after.values.contains_key(key) {
+                    after.values.insert(key.clone(), store.values[key].clone());
+                }
             }
             Some(after)
         };
@@ -139,6 +146,21 @@ impl Model for SerialRun<'_> {
 }
 
 impl SerialRun<'_> {
+    /// Adds the views in which the fields of a hash with this expiry time are gone. Drops the
+    /// others if they must be gone.
+    fn expire_fields<'k>(&self, views: &mut Vec<View<'k>>, call: &Call, key: &'k Key, at_ms: u64) {
+        let Some(span) = self.expiry(at_ms).filter(|span| span.0 <= call.ended_us) else { return };
+        let mut without = views.clone();
+        for (view, hidden) in &mut without {
+            view.expire_fields(key, at_ms);
+            hidden.extend((call.is_read() || !view.values.contains_key(key)).then_some(key));
+        }
+        if span.1 < call.began_us {
+            views.clear();
+        }
+        views.append(&mut without);
+    }
+
     /// When a value of the serial run expires in the cluster, if it does during the simulation.
     fn expiry(&self, expiry_ms: u64) -> Option<Span> {
         let ttl_ms = expiry_ms.checked_sub(UNIX_MS_START).filter(|ms| ms / 1_000 < LONG_TTL_S)?;
@@ -174,6 +196,15 @@ mod tests {
             holds(&[("SET a 7 PX 150", "OK"), ("GET a", first), ("GET a", second)], false)
         };
         assert_eq!([["7", "nil"], ["nil", "nil"], ["7", "7"]].map(reads), [true, false, false]);
+    }
+
+    #[test]
+    fn a_field_expires_neither_early_nor_late() {
+        let reads = |[first, second]: [&str; 2]| {
+            let writes = [("HSET a g 1", "1"), ("HSETEX a PX 150 FIELDS 1 f 7", "1")];
+            holds(&[writes, [("HLEN a", first), ("HLEN a", second)]].concat(), false)
+        };
+        assert_eq!([["2", "1"], ["1", "1"], ["2", "2"]].map(reads), [true, false, false]);
     }
 
     #[test]

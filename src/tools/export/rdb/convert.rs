@@ -1,7 +1,6 @@
 //! Turns a backup into an RDB file. A collection in parts waits in a temporary file for its last.
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
@@ -10,8 +9,9 @@ use peerage_core::api::collection::Kind;
 use peerage_core::redis::rdb::{FileWriter, ValueWriter};
 
 use super::{RdbExport, database};
-use crate::tools::backup::omission::{Lacks, Omission};
-use crate::tools::backup::verify::{Block, Reader};
+use crate::tools::backup::keys;
+use crate::tools::backup::omission::Lacks;
+use crate::tools::backup::verify::{Block, Contents, Reader};
 use crate::tools::export::{Omissions, losing_siblings};
 use crate::tools::failure::Failure;
 use crate::tools::host::File;
@@ -21,8 +21,10 @@ use crate::tools::text::{counted, printable_cut};
 
 pub(super) struct Converter<'a, W> {
     export: &'a RdbExport<'a>,
-    omitted: &'a BTreeSet<Omission>,
+    contents: &'a Contents,
     out: FileWriter<W>,
+    /// Whether the file so far has a field with a TTL.
+    has_field_ttls: bool,
     /// The collection whose next part is due, with its bytes so far.
     open: Option<(ValueWriter, File)>,
     counts: Counts,
@@ -43,11 +45,18 @@ pub(crate) struct Counts {
 impl<'a, W: Write> Converter<'a, W> {
     pub(super) fn new(
         export: &'a RdbExport<'a>,
-        omitted: &'a BTreeSet<Omission>,
+        contents: &'a Contents,
         out: W,
     ) -> Result<Self, Failure> {
         let out = FileWriter::new(out).map_err(Failure::output)?;
-        Ok(Self { export, omitted, out, open: None, counts: Counts::default() })
+        Ok(Self {
+            export,
+            contents,
+            out,
+            has_field_ttls: false,
+            open: None,
+            counts: Counts::default(),
+        })
     }
 
     pub(super) fn run(mut self, backup: &File) -> Result<Counts, Failure> {
@@ -100,8 +109,13 @@ impl<'a, W: Write> Converter<'a, W> {
         let kind = shown.kind.as_deref().map_or(Some(Kind::String), Kind::from_name);
         let kind = kind.ok_or_else(|| unfit("its type is newer than this program"))?;
         let (value, file) = self.open.take().unzip();
-        let mut value =
-            value.unwrap_or_else(|| ValueWriter::new(kind).with_new_streams(export.new_streams));
+        let mut value = value.unwrap_or_else(|| {
+            let is_parted =
+                part != Part::ONLY && self.contents.parted_with_field_ttls.contains(key);
+            ValueWriter::new(kind)
+                .with_new_streams(export.new_streams)
+                .with_field_ttls(is_parted || keys::has_field_ttls(shown))
+        });
         value.add_shown(&shown.value).map_err(|why| unfit(&why.to_string()))?;
         if part.next().is_some() {
             let file = file.map_or_else(|| export.host.files.temporary(&export.folder), Ok);
@@ -120,8 +134,14 @@ impl<'a, W: Write> Converter<'a, W> {
                 printable_cut(key, 200)
             ));
         }
+        if value.has_field_ttls() && !std::mem::replace(&mut self.has_field_ttls, true) {
+            (export.warn)(&format!(
+                "the hash {} has fields with TTLs, so only Redis 7.4 or later can load the file",
+                printable_cut(key, 200)
+            ));
+        }
         self.counts.keys += 1;
-        self.out.put_key(database, key, kind, shown.expires_ms).map_err(Failure::output)?;
+        self.out.put_key(database, key, &value, shown.expires_ms).map_err(Failure::output)?;
         let (bytes, order) = value.finish();
         let Some(mut file) = file else {
             let put = order.into_iter().try_for_each(|range| self.out.write_all(&bytes[range]));
@@ -137,7 +157,7 @@ impl<'a, W: Write> Converter<'a, W> {
     }
 
     fn count_siblings(&mut self, bucket: &str, record: &Stored) {
-        let (large, key) = (self.omitted, &record.key);
+        let (large, key) = (&self.contents.omitted, &record.key);
         let lost = if !large.is_empty() && large.contains(&Lacks::Siblings.of(bucket, key)) {
             String::from("the siblings")
         } else if let count @ 1.. = losing_siblings(record) {

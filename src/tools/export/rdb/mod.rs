@@ -65,8 +65,8 @@ impl RdbExport<'_> {
         };
         let mut backup =
             self.host.files.temporary(&self.folder).map_err(|why| self.no_room(&why))?;
-        let omitted = job.write(client, &backup)?.omitted;
-        let damaged = omitted.iter().filter(|it| it.lacks == Lacks::Collection).count();
+        let contents = job.write(client, &backup)?;
+        let damaged = contents.omitted.iter().filter(|it| it.lacks == Lacks::Collection).count();
         if damaged > 0 {
             return Err(Failure::Damaged(format!(
                 "the cluster has {}; `peerage salvage` copies what is left of one",
@@ -75,7 +75,7 @@ impl RdbExport<'_> {
         }
         backup.rewind().map_err(|why| self.no_room(&why))?;
         let out = BufWriter::with_capacity(BUFFER_BYTES, out);
-        let counts = Converter::new(self, &omitted, out)?.run(&backup)?;
+        let counts = Converter::new(self, &contents, out)?.run(&backup)?;
         if counts.with_siblings > 0 {
             let keys = counted(counts.with_siblings, "key");
             (self.warn)(&format!("left out the siblings of {keys}; each has what a read shows"));

@@ -6,6 +6,7 @@ use std::hash::Hash;
 use bytes::Bytes;
 use peerage_client::{Answer, Call};
 use peerage_core::api::collection::{Kind, Score};
+use peerage_core::redis::rdb;
 use serde::Deserialize;
 use serde_json::from_slice;
 
@@ -96,8 +97,7 @@ impl Contents {
                 self.add(((kind == Kind::List).then_some(self.elements.len()), element));
             }
         } else if kind == Kind::Hash {
-            self.elements
-                .extend(from_slice::<BTreeMap<Bytes, Bytes>>(text)?.iter().map(fingerprint));
+            self.elements.extend(rdb::parse_fields(text)?.iter().map(fingerprint));
         } else if kind == Kind::SortedSet {
             for (name, score) in from_slice::<BTreeMap<Bytes, Bytes>>(text)? {
                 // Both zeros are the same score.

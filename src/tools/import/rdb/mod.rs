@@ -27,7 +27,7 @@ use crate::tools::host::{Clock, Host};
 use crate::tools::json_lines::Line;
 use crate::tools::text::counted;
 
-pub(super) use peerage_core::redis::rdb::{Text, Value, lost_field_ttls, lost_of_stream};
+pub(super) use peerage_core::redis::rdb::{Text, Value, lost_of_stream};
 
 /// The bytes that begin the records other than keys.
 const TEMPLATE: u8 = 242;

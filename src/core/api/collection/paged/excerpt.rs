@@ -20,6 +20,9 @@ impl Paged {
             let count = self.rank_after_bytes(source, tree, (0, bytes))?;
             let part = if self.has_stale_names() {
                 self.inline_by_score(source, 0..count)
+            } else if self.stale_fields() > 0 {
+                let pairs = self.range(source, tree, 0..count)?;
+                self.inline_fields(source, pairs, false)
             } else {
                 self.inline_part(source, array::from_fn(|it| 0..if it == 0 { count } else { 0 }))
             };

@@ -4,7 +4,8 @@
 //! two numbers of the generation, the version, the bytes of all pairs, the number of pairs in each
 //! of six trees, and four counters of changes for scans (added, removed, moved at the front in
 //! zigzag form, changed in the middle). The trees are the sequences of the inline form; a hash or
-//! set has one, with empty values in a set.
+//! set has one, with empty values in a set. A summary of the TTLs of fields may come before the
+//! head (`collection/hash.rs`).
 //!
 //! The key of a page is its generation and its number, as three big-endian u64. Its token is that
 //! of an ordinary key, reduced to the range of its partition without the first token.
@@ -35,6 +36,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::api::collection::hash::Summary;
 use crate::api::collection::trees::TREES_MAX;
 use crate::api::collection::{Kind, take_varint};
 use crate::causality::{Dot, Entry};
@@ -63,6 +65,9 @@ pub struct Head {
     /// The number of pairs in each tree.
     pub(crate) lengths: [usize; TREES_MAX],
     pub(crate) changes: Changes,
+    /// It is encoded before the rest, and only for a hash with TTLs.
+    #[serde(skip)]
+    pub(super) summary: Summary,
 }
 
 /// How the ranks in the first tree have moved, so that a reader can resume by rank.
@@ -133,12 +138,14 @@ impl Head {
     }
 
     pub fn decode(kind: Kind, payload: &[u8]) -> Option<Self> {
-        let rest = payload.strip_prefix(&MARKER).filter(|_| kind != Kind::String)?;
-        Self::decode_fields(rest)
+        let (summary, rest) =
+            Summary::split(kind, payload).unwrap_or((Summary::default(), payload));
+        let rest = rest.strip_prefix(&MARKER).filter(|_| kind != Kind::String)?;
+        Self::decode_fields(rest, summary)
     }
 
     /// A request decodes its head several times, and this is much faster than postcard.
-    fn decode_fields(mut rest: &[u8]) -> Option<Self> {
+    fn decode_fields(mut rest: &[u8], summary: Summary) -> Option<Self> {
         let mut numbers = [0; 8 + TREES_MAX];
         for number in &mut numbers {
             *number = take_varint(&mut rest)?;
@@ -155,6 +162,7 @@ impl Head {
             bytes: usize::try_from(bytes).ok()?,
             lengths,
             changes: Changes { added, removed, front, in_middle },
+            summary,
         })
     }
 
@@ -168,6 +176,7 @@ impl Head {
 
     pub(crate) fn encode(&self) -> Bytes {
         let mut stored = Vec::with_capacity(48);
+        self.summary.put(&mut stored);
         stored.extend(MARKER);
         postcard::to_extend(self, stored).expect("it is encoded into memory").into()
     }

@@ -21,6 +21,7 @@
 //! | `excerpt` | the part that search reads |
 //! | `copy` | the pages that a continuous backup keeps |
 //! | `stale_names` | what a large removal leaves in a sorted set |
+//! | `field_ttls` | the TTLs of the fields of a hash |
 //! | `travel` | the pages that a transaction across partitions fetches and writes |
 //! | `head`, `page`, `patch` | the stored forms |
 //! | `stored`, `loaded`, `buffer` | pages in memory: shared, and within one transaction |
@@ -29,6 +30,7 @@ mod buffer;
 mod changes;
 mod copy;
 mod excerpt;
+mod field_ttls;
 mod head;
 mod loaded;
 mod page;
@@ -133,8 +135,10 @@ impl Paged {
         self.head.lengths[tree.0]
     }
 
+    /// Whether it has nothing but stale fields, if anything.
     pub(crate) fn is_empty(&self) -> bool {
-        self.head.lengths == [0; TREES_MAX]
+        let stale = self.head.summary.stale;
+        self.head.lengths == [0; TREES_MAX] || stale > 0 && stale == self.len(Tree(0))
     }
 
     /// About the length of its inline form.

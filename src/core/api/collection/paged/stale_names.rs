@@ -34,7 +34,7 @@ impl Head {
     }
 
     pub(crate) fn elements(&self, kind: Kind) -> usize {
-        self.lengths[self.element_tree(kind).0]
+        self.lengths[self.element_tree(kind).0].saturating_sub(self.summary.stale)
     }
 }
 

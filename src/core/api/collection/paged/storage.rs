@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::page::{Growth, Page};
 use super::stored::{Anchor, StoredPage};
 use super::{FIRST_PAGE, Generation, Head, Loaded, LoadedPages, Miss, PageId, PageSource, Paged};
+use crate::api::collection::hash::{FIELDS, Summary};
 use crate::api::collection::trees::TREES_MAX;
 use crate::api::collection::{Kind, Tree, members, put_part};
 use crate::encoding::{put_varint, varint};
@@ -41,8 +42,13 @@ impl Paged {
             has_read_ahead: false,
         };
         let mut rest = if head.is_some() { Bytes::new() } else { payload };
+        let mut has_counts = !matches!(kind, Kind::Hash | Kind::Set);
+        if let Some((summary, trees)) = Summary::split(kind, &rest) {
+            (paged.head.summary, has_counts) = (summary, true);
+            rest = rest.slice_ref(trees);
+        }
         for tree in (0..TREES_MAX).map(Tree) {
-            let Some(page) = take_leaf(kind, &mut rest) else { break };
+            let Some(page) = take_leaf(kind, has_counts, &mut rest) else { break };
             paged.head.lengths[tree.0] = page.len();
             paged.head.bytes += page.bytes();
             paged.pages.roots.push(Loaded { page, is_changed: false });
@@ -73,6 +79,10 @@ impl Paged {
         if self.has_stale_names() {
             return self.inline_by_score(source, 0..usize::MAX);
         }
+        if self.stale_fields() > 0 {
+            let pairs = self.range(source, FIELDS, 0..usize::MAX)?;
+            return self.inline_fields(source, pairs, false);
+        }
         if let (Kind::Hash, [root]) = (self.kind, &self.pages.roots[..])
             && root.page.level == 0
         {
@@ -89,8 +99,12 @@ impl Paged {
     ) -> Result<Bytes, Miss> {
         let (kind, mut payload, mut result) = (self.kind, Vec::new(), Ok(()));
         let used = ranks.iter().rposition(|ranks| !ranks.is_empty()).map_or(0, |last| last + 1);
+        let has_counts = !matches!(kind, Kind::Hash | Kind::Set) || used > 1;
+        if used > 1 {
+            self.head.summary.put(&mut payload);
+        }
         for (tree, ranks) in (0..used).map(Tree).zip(ranks) {
-            if !matches!(kind, Kind::Hash | Kind::Set) {
+            if has_counts {
                 put_varint(&mut payload, self.clamp(tree, ranks.clone()).len() as u64);
             }
             let mut append = |leaf: &Page, cells: Range<usize>| {
@@ -159,26 +173,24 @@ impl Paged {
     }
 }
 
-/// Takes the next tree from an inline payload.
-fn take_leaf(kind: Kind, rest: &mut Bytes) -> Option<Page> {
+/// Takes the next tree from an inline payload, which may have the number of its pairs first.
+fn take_leaf(kind: Kind, has_count: bool, rest: &mut Bytes) -> Option<Page> {
     if rest.is_empty() {
         return None;
     }
-    let mut cells = match kind {
-        Kind::Hash => std::mem::take(rest),
-        Kind::Set => {
-            let mut cells = Vec::with_capacity(rest.len() + rest.len() / 4);
-            for (name, value) in members(kind, &std::mem::take(rest)) {
-                put_part(&mut cells, name);
-                put_part(&mut cells, value);
-            }
-            cells.into()
+    if has_count {
+        let (count, start) = varint(rest)?;
+        *rest = rest.slice(start..);
+        return Some(Page::parse(0, rest, usize::try_from(count).ok()?));
+    }
+    let mut cells = std::mem::take(rest);
+    if kind == Kind::Set {
+        let mut with_values = Vec::with_capacity(cells.len() + cells.len() / 4);
+        for (name, value) in members(kind, &cells) {
+            put_part(&mut with_values, name);
+            put_part(&mut with_values, value);
         }
-        Kind::String | Kind::List | Kind::SortedSet | Kind::Stream => {
-            let (count, start) = varint(rest)?;
-            *rest = rest.slice(start..);
-            return Some(Page::parse(0, rest, usize::try_from(count).ok()?));
-        }
-    };
+        cells = with_values.into();
+    }
     Some(Page::parse(0, &mut cells, usize::MAX))
 }

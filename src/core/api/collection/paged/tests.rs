@@ -229,6 +229,7 @@ fn a_head_reads_back_as_it_was_written() {
             bytes: 1 << 30,
             lengths: [1, 127, 128, 0, 20_000, 6],
             changes: Changes { added: 7, removed: 800, front, in_middle: 9 },
+            ..Head::default()
         };
         let stored = head.encode();
         assert_eq!(Head::decode(Kind::List, &stored), Some(head));

@@ -63,7 +63,11 @@ fn restore(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
         return Err(error("invalid expire time in 'restore' command"));
     }
     keyspace.check_length(longest)?;
-    keyspace.set_inline(&key, kind, inline, expiry_ms)?;
+    if kind == Kind::Hash && inline.is_empty() {
+        keyspace.take(&key);
+    } else {
+        keyspace.set_inline(&key, kind, inline, expiry_ms)?;
+    }
     Ok(Value::ok())
 }
 

@@ -161,7 +161,7 @@ fn look_up(
     let found = match (keyspace.get(&key).map(Stored::kind), arrow) {
         (Some(Kind::String), None) => keyspace.string(&key)?,
         (Some(Kind::Hash), Some(arrow)) => {
-            keyspace.open(&key, Kind::Hash, |hash| Ok(hash.get(MEMBERS, &rest[arrow + 2..])?))?
+            keyspace.open(&key, Kind::Hash, |hash| Ok(hash.member(&rest[arrow + 2..])?))?
         }
         _ => None,
     };

@@ -1,6 +1,6 @@
 //! Turns what each command does to its keys into keyspace events, with the names of Redis.
 //!
-//! Handlers know nothing of this. The keyspace notes the state of a key before a command first
+//! Few handlers know of this. The keyspace notes the state of a key before a command first
 //! changes it, and the event follows from the command's name and the state afterwards.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,12 @@ pub(in crate::redis::eval) struct Journal {
     pub(super) side_effects: Vec<KeyEvent>,
     /// Whether the current command names an expiry, which may be the one that its key had.
     pub(super) sets_expiry: bool,
+    /// The events of the current command, if it has named them itself.
+    pub(super) names: Option<EventNames>,
 }
+
+/// The events that one command has for one key, besides the generic ones.
+pub(in crate::redis::eval) type EventNames = [Option<&'static str>; 2];
 
 /// How a key was changed. A later variant includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +77,7 @@ impl Journal {
         self.side_effects.retain(|event| !self.events[first..].contains(event));
         self.events.append(&mut self.side_effects);
         self.sets_expiry = false;
+        self.names = None;
     }
 
     fn add_events(
@@ -81,7 +87,9 @@ impl Journal {
         Changed { before, edit, .. }: Changed,
         after: State,
     ) {
-        let Some((kind, expiry_ms)) = after.or(before) else { return };
+        // HSETEX with a time in the past makes a hash that is gone at once.
+        let passing = self.names.map(|_| (Kind::Hash, 0));
+        let Some((kind, expiry_ms)) = after.or(before).or(passing) else { return };
         let generic = match (command, after, edit) {
             ("rename" | "renamenx", None, _) => Some("rename_from"),
             ("rename" | "renamenx", Some(_), _) => Some("rename_to"),
@@ -97,10 +105,7 @@ impl Journal {
         if let Some(name) = generic {
             return self.events.push(KeyEvent::generic(key, name));
         }
-        let names = match arguments {
-            Some(arguments) => names_by_arguments(command, arguments, key),
-            None => None,
-        };
+        let names = self.names.or_else(|| names_by_arguments(command, arguments?, key));
         let names = names.unwrap_or_else(|| [name_of(command, kind), None]);
         let typed = names.into_iter().flatten().map(|name| KeyEvent::of_kind(key, kind, name));
         self.events.extend(typed);
@@ -139,11 +144,7 @@ fn name_of(command: &'static str, kind: Kind) -> Option<&'static str> {
 }
 
 /// The events of the commands whose arguments decide them. A move within one key has two.
-fn names_by_arguments(
-    command: &str,
-    arguments: Arguments<'_>,
-    key: &Key,
-) -> Option<[Option<&'static str>; 2]> {
+fn names_by_arguments(command: &str, arguments: Arguments<'_>, key: &Key) -> Option<EventNames> {
     let moved = |removal, addition| {
         let names = |index| arguments.at(index) == &key.bytes[..];
         [names(2).then_some(addition), names(1).then_some(removal)]

@@ -38,7 +38,7 @@ use crate::redis::receivers::Audience;
 use crate::redis::trace::Trace;
 use crate::redis::{Arguments, Refusal, Value, aborted, pubsub};
 use footprint::Footprint;
-use journal::{Edit, Journal, state_of};
+use journal::{Edit, EventNames, Journal, state_of};
 use stored::Data;
 
 /// The steps for which a run goes on after its first missing key.
@@ -232,6 +232,13 @@ impl<'k> Keyspace<'k> {
         }
     }
 
+    /// Names the events of the current command on a hash, which depend on what it has found.
+    pub(super) fn name_events(&mut self, names: EventNames) {
+        if let Some(journal) = &mut self.journal {
+            journal.names = Some(names);
+        }
+    }
+
     /// The work of this run.
     pub(crate) fn steps(&self) -> u64 {
         let steps = self.meter.steps().min(TRANSACTION_STEPS_MAX);
@@ -316,8 +323,9 @@ impl<'k> Keyspace<'k> {
         let environment = self.environment;
         let changed = self.keys.into_entries().filter(|(_, state)| state.change != Change::None);
         changed.map(move |(key, KeyState { stored, change, was_set, .. })| {
-            let effect = |it: Stored| it.into_effect(&environment, change == Change::Expiry);
-            (key, stored.map_or(Effect::Delete { was_set }, effect))
+            let store = |it: Stored| it.into_effect(&key, &environment, change == Change::Expiry);
+            let effect = stored.map_or(Effect::Delete { was_set }, store);
+            (key, effect)
         })
     }
 
@@ -458,8 +466,10 @@ impl<'k> Keyspace<'k> {
         }
         let Data::Open(trees) = data else { unreachable!("it was opened") };
         let (before, limits) = (trees.bytes(), (self.meter.clone(), value_bytes_max));
-        let (result, is_changed) =
-            self.pages.with_cursor(trees, limits, |cursor| (work(cursor), cursor.is_changed));
+        let (result, is_changed) = self.pages.with_cursor(trees, limits, |cursor| {
+            let result = work(cursor);
+            (cursor.summarize().map_err(Refusal::from).and(result), cursor.is_changed)
+        });
         let (bytes, written, is_empty) = (trees.bytes(), trees.written_bytes(), trees.is_empty());
         if is_changed {
             (state.change, state.was_set) = (Change::Value, true);

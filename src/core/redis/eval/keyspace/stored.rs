@@ -6,8 +6,9 @@ use bytes::Bytes;
 
 use crate::api::Merge;
 use crate::api::collection::paged::{Head, Miss, Paged};
-use crate::api::collection::{self, Kind};
+use crate::api::collection::{self, Kind, hash};
 use crate::causality::Entry;
+use crate::hash::Key;
 use crate::planted::{Bug, planted};
 use crate::redis::eval::Environment;
 use crate::redis::merge;
@@ -15,6 +16,7 @@ use crate::redis::merge;
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(in crate::redis::eval) data: Data,
+    /// That of the key, even if the fields of a hash all expire before it.
     pub(in crate::redis::eval) expiry_ms: u64,
 }
 
@@ -25,7 +27,7 @@ pub(in crate::redis::eval) enum Data {
     Open(Box<Paged>),
 }
 
-/// What a transaction does to one key. An `expiry_ms` of 0 means none.
+/// What a transaction does to one key. An `expiry_ms` is that of the entry, and 0 means none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     Delete {
@@ -48,7 +50,9 @@ impl Effect {
 }
 
 impl Stored {
-    pub(crate) fn new(kind: Kind, payload: Bytes, expiry_ms: u64) -> Self {
+    /// The value of an entry that expires at `entry_ms`.
+    pub(crate) fn new(kind: Kind, payload: Bytes, entry_ms: u64) -> Self {
+        let expiry_ms = hash::key_expiry_ms(kind, &payload, entry_ms);
         Self { data: Data::Payload(kind, payload), expiry_ms }
     }
 
@@ -89,21 +93,27 @@ impl Stored {
         }
     }
 
+    /// The effect that stores it under a key. The fields of an unfinished upload do not expire.
     pub(in crate::redis::eval) fn into_effect(
         self,
+        key: &Key,
         environment: &Environment,
         keeps_value: bool,
     ) -> Effect {
-        let (kind, expiry_ms) = (self.kind(), self.expiry_ms);
+        let (kind, mut expiry_ms) = (self.kind(), self.expiry_ms);
+        let fields_expire = !key.bucket.is_internal();
         let payload = match self.data {
             Data::Payload(_, payload) => payload,
             Data::Open(ref collection) if let Some(same) = collection.unchanged() => same.clone(),
-            Data::Open(collection)
+            Data::Open(mut collection)
                 if environment.page_bytes.is_some()
                     && collection.needs_pages(environment.value_bytes_max) =>
             {
                 if planted(Bug::PagedWriteDropsTtl) {
                     return Effect::StoreInPages { collection, expiry_ms: 0 };
+                }
+                if fields_expire {
+                    expiry_ms = collection.set_key_expiry(expiry_ms);
                 }
                 return Effect::StoreInPages { collection, expiry_ms };
             }
@@ -111,6 +121,11 @@ impl Stored {
                 .inline(&mut |_| Err(Miss::Cold))
                 .expect("a collection without stored pages is in memory"),
         };
-        Effect::Store { kind, payload, expiry_ms, keeps_value }
+        let mut changed = None;
+        if fields_expire {
+            (changed, expiry_ms) = hash::with_key_expiry(kind, &payload, expiry_ms);
+        }
+        let keeps_value = keeps_value && changed.is_none();
+        Effect::Store { kind, payload: changed.unwrap_or(payload), expiry_ms, keeps_value }
     }
 }

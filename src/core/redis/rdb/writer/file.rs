@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
-use super::{VERSION, encoding, put_number, put_string};
-use crate::api::collection::Kind;
+use super::{VERSION, ValueWriter, put_number, put_string};
 use crate::redis::functions::{KEY, Libraries};
 use crate::redis::rdb::reader::checksum;
 use crate::redis::rdb::{FUNCTION, corrupt};
@@ -61,7 +60,7 @@ impl<W: Write> FileWriter<W> {
         &mut self,
         database: u64,
         key: &[u8],
-        kind: Kind,
+        value: &ValueWriter,
         expiry_ms: Option<u64>,
     ) -> io::Result<()> {
         let mut records = Vec::new();
@@ -73,7 +72,7 @@ impl<W: Write> FileWriter<W> {
             records.push(EXPIRY_MS);
             records.extend(i64::try_from(expiry_ms).unwrap_or(i64::MAX).to_le_bytes());
         }
-        records.push(encoding(kind));
+        records.push(value.encoding());
         put_string(&mut records, key);
         self.write_all(&records)
     }

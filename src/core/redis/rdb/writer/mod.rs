@@ -7,38 +7,15 @@ mod listpack;
 mod stream;
 mod value;
 
-use bytes::Bytes;
-
 pub use file::{FileWriter, LibraryChanges};
 pub use value::ValueWriter;
 
-use crate::api::collection::Kind;
 use crate::redis::numbers;
 
-/// The version of Redis 7.0. The next one adds nothing that Peerage stores.
+/// The version of Redis 7.0, and that of 7.4, which adds the TTLs of fields. A file has the first
+/// either way, because its header comes before its values.
 pub(crate) const VERSION: u16 = 10;
-
-/// The byte that announces what [`put_value`] writes. In a file, the key comes between them.
-pub(crate) fn encoding(kind: Kind) -> u8 {
-    match kind {
-        Kind::String => 0,
-        Kind::List => 1,
-        Kind::Set => 2,
-        Kind::Hash => 4,
-        Kind::SortedSet => 5,
-        Kind::Stream => 19,
-    }
-}
-
-/// Appends a string, or a collection that is given in its inline form.
-pub(crate) fn put_value(out: &mut Vec<u8>, kind: Kind, inline: &Bytes) {
-    let mut value = ValueWriter::new(kind);
-    value.add(inline);
-    let (bytes, order) = value.finish();
-    for range in order {
-        out.extend_from_slice(&bytes[range]);
-    }
-}
+pub(crate) const FIELD_TTLS_VERSION: u16 = 12;
 
 /// Appends a string. As in Redis, one that spells a 32-bit integer is written as that number.
 pub(crate) fn put_string(out: &mut Vec<u8>, string: &[u8]) {

@@ -9,16 +9,17 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::draft::{Draft, Section};
-use super::put_string;
 use super::stream::Stream;
+use super::{put_number, put_string};
 use crate::api::Fault;
 use crate::api::collection::sorted_set::{BY_SCORE, Member};
-use crate::api::collection::{Kind, Trees, list, members};
+use crate::api::collection::{Kind, Trees, hash, list, members};
 use crate::redis::whole;
 
 #[derive(Debug)]
 pub struct ValueWriter {
     kind: Kind,
+    has_field_ttls: bool,
     draft: Draft,
     elements: Section,
     stream: Stream,
@@ -27,7 +28,30 @@ pub struct ValueWriter {
 impl ValueWriter {
     pub fn new(kind: Kind) -> Self {
         let (draft, elements, stream) = (Draft::default(), Section::default(), Stream::default());
-        Self { kind, draft, elements, stream }
+        Self { kind, has_field_ttls: false, draft, elements, stream }
+    }
+
+    /// Chooses the encoding of Redis 7.4 for a hash, which any part with a TTL needs.
+    #[must_use]
+    pub fn with_field_ttls(self, has_field_ttls: bool) -> Self {
+        Self { has_field_ttls: has_field_ttls && self.kind == Kind::Hash, ..self }
+    }
+
+    pub fn has_field_ttls(&self) -> bool {
+        self.has_field_ttls
+    }
+
+    /// The byte that announces the value. In a file, the key comes between them.
+    pub(crate) fn encoding(&self) -> u8 {
+        match self.kind {
+            Kind::String => 0,
+            Kind::List => 1,
+            Kind::Set => 2,
+            Kind::Hash if self.has_field_ttls => 24,
+            Kind::Hash => 4,
+            Kind::SortedSet => 5,
+            Kind::Stream => 19,
+        }
     }
 
     /// Chooses Redis 8.8 and Valkey 9.1 over Redis 7, where a stream cannot suit all.
@@ -54,9 +78,18 @@ impl ValueWriter {
 
     /// Adds a whole string, or the inline form of the next part of a collection.
     pub(crate) fn add(&mut self, inline: &Bytes) {
-        let Self { kind, draft, elements, stream } = self;
+        let Self { kind, has_field_ttls, draft, elements, stream } = self;
         match *kind {
             Kind::String => draft.put(|out| put_string(out, inline)),
+            Kind::Hash if *has_field_ttls => {
+                for (name, (value, expiry_ms)) in hash::fields(inline) {
+                    draft.add(elements, |out| {
+                        put_number(out, expiry_ms);
+                        put_string(out, &name);
+                        put_string(out, &value);
+                    });
+                }
+            }
             Kind::Hash | Kind::Set => {
                 for (name, value) in members(*kind, inline) {
                     draft.add(elements, |out| {
@@ -100,6 +133,10 @@ impl ValueWriter {
         if self.kind == Kind::Stream {
             self.stream.finish(&mut self.draft);
         } else if self.kind != Kind::String {
+            if self.has_field_ttls {
+                // The number before each field counts from this time, at which it is 1.
+                self.draft.put(|out| out.extend(1_u64.to_le_bytes()));
+            }
             self.draft.put_section(self.elements);
         }
         (self.draft.take(), self.draft.order)

@@ -6,6 +6,7 @@
 
 mod deletions;
 mod directory;
+mod field_expiry;
 mod flush;
 mod pages;
 mod parts;
@@ -26,6 +27,7 @@ use crate::redis::eval::{Environment, typed};
 use crate::shard::protocol::consensus::payload_bytes;
 pub(super) use deletions::{Deletions, Watched};
 pub(super) use directory::{OWNERS_MAX, has_checked, run_sweep};
+pub(super) use field_expiry::{drop_stale_fields, expire_fields, shows_fields};
 pub(super) use flush::delete_flushed;
 pub(super) use pages::{drop_stale_names, read_contents};
 pub(super) use parts::{charge_part, part_of, read_part, write_part};
@@ -124,11 +126,13 @@ fn read(workspace: &Workspace, key: &Key) -> Read {
 /// What a read of an object returns.
 pub(super) fn show(workspace: &Workspace, object: &Object) -> Read {
     let object = object.unexpired(workspace.unix_ms);
-    Read {
+    let mut read = Read {
         context: encode_context(workspace.partition, &object.cover()).into(),
         vector_clock: object.vector_clock(),
         ..Read::of(object.siblings(), None)
-    }
+    };
+    read.hide_expired(workspace.unix_ms);
+    read
 }
 
 fn read_many(workspace: &Workspace, keys: &[Key]) -> Result<Reply, Fault> {

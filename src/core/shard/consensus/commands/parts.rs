@@ -44,6 +44,7 @@ pub(crate) fn part_of(
     read.context.clear();
     read.siblings.truncate(1);
     let Some(winner) = read.siblings.first_mut() else { return Ok((read, Bytes::new())) };
+    winner.show_key_expiry();
     let lost = || {
         let text = "the key was replaced, or the list has changed in its middle; start again";
         Fault::BadCursor { text: String::from(text) }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::Watched;
 use super::workspace::{Effects, Workspace, effects_of};
+use crate::api::collection::hash::shows_due_fields;
 use crate::api::collection::paged::PageSource;
 use crate::api::transaction::Transaction;
 use crate::api::{Fault, Reply};
@@ -55,6 +56,9 @@ pub(crate) fn run(
         let is_at_hand = workspace.is_written(&key)
             && !workspace.locked.contains(&key.token)
             && !(workspace.is_unguarded && needs_guard());
+        if is_at_hand && shows_due_fields(workspace.object(&key), workspace.unix_ms) {
+            return None;
+        }
         let read = if is_at_hand { None } else { Some(read_late(&key)?) };
         let stored =
             workspace.stored(&key, read.as_ref().unwrap_or_else(|| workspace.object(&key)), true);

@@ -406,7 +406,11 @@ impl Workspace {
             object.delete_attempts(|_| true, &VersionVector::new());
         }
         let entry = Entry::register(Dot::default(), hlc, payload);
-        self.set_entry(key, Entry { expiry_ms, tag: kind.tag(), ..entry }, is_ordered)
+        self.set_entry(
+            key,
+            Entry { expiry_ms, tag: kind.tag_of(&entry.payload), ..entry },
+            is_ordered,
+        )
     }
 
     /// Stores an entry under the next dot.
@@ -544,7 +548,11 @@ impl Workspace {
             && at_ms <= self.unix_ms
             && self.layout.as_ref().is_some_and(|it| announces_expiry_by_log(it, key.bucket))
         {
-            events.push(KeyEvent::expired(key.clone(), at_ms));
+            if self.objects[key].winner().is_some_and(Entry::ends_with_fields) {
+                events.extend(KeyEvent::last_field_expired(key, at_ms));
+            } else {
+                events.push(KeyEvent::expired(key.clone(), at_ms));
+            }
         }
     }
 

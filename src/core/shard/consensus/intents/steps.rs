@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rand::RngExt;
 
 use super::{Holder, Intents};
+use crate::api::collection::hash::shows_due_fields;
 use crate::api::collection::paged::{Head, Miss, pages_for_reader};
 use crate::api::{Fault, InternalReply, Reply};
 use crate::causality::{Actor, Entry, NodeId, Object};
@@ -14,6 +15,7 @@ use crate::limits::{INTENTS_MAX, LOG_SLOT_BYTES};
 use crate::marks::sometimes;
 use crate::ordering::{OrderBy, SmallMap};
 use crate::planted::{Bug, planted};
+use crate::redis::eval;
 use crate::shard::consensus::commands::{self, Staged, Watched, Workspace};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::pages::ColdPages;
@@ -47,7 +49,7 @@ pub(crate) struct StepRun<'r, 'e, 'c, 'l> {
     pub(crate) is_repeated: bool,
 }
 
-/// Why a step has no reply. It has changed nothing.
+/// Why a step has no reply. It has changed nothing, except that fields may have expired.
 enum Stop {
     Refused(Fault),
     Cold,
@@ -376,15 +378,16 @@ impl StepRun<'_, '_, '_, '_> {
     }
 
     /// Notes that the reply depends on the keys. Returns a reply if a watched one may have changed.
-    fn look_at_keys(&mut self, step: &Step) -> Result<Option<StepReply>, Fault> {
+    fn look_at_keys(&mut self, step: &Step) -> Result<Option<StepReply>, Stop> {
         self.env.cx.view.check_step_placement(&step.keys)?;
         if step.keys.iter().any(|key| self.corrupt.contains(key)) {
-            return Err(Fault::Damaged { damaged: 1 });
+            return Err(Fault::Damaged { damaged: 1 }.into());
         }
         let ignores_all = step.only_locks() || step.only_reserves();
         for key in &step.keys {
             let is_ignored = ignores_all || self.intents.pinned(step.id, key).is_some();
             if !is_ignored || !step.watched.is_empty() {
+                self.expire_fields(step, key)?;
                 self.seen.insert(key.clone(), ());
             }
         }
@@ -399,13 +402,29 @@ impl StepRun<'_, '_, '_, '_> {
         })
     }
 
+    /// Removes the due fields of a key, unless a pin or a staged write depends on its version.
+    fn expire_fields(&mut self, step: &Step, key: &Key) -> Result<(), Stop> {
+        let intents = &*self.intents;
+        if !shows_due_fields(self.workspace.object(key), self.env.cx.now.unix_ms)
+            || intents.is_locked(key.token, intents.is_under_lock(step).then_some(step.id.age))
+            || intents.pinned(step.id, key).is_some()
+        {
+            return Ok(());
+        }
+        let store = &mut |id| self.env.read_page(self.pages, id);
+        commands::expire_fields(self.workspace, store, key).map_err(|stop| match stop {
+            eval::Stop::Aborted(fault) => Stop::Refused(fault),
+            eval::Stop::Cold | eval::Stop::Missing(_) | eval::Stop::Unlisted => Stop::Cold,
+        })
+    }
+
     /// The reply, if a part may not be prepared or committed.
     fn objection(
         &mut self,
         step: &Step,
         permit: Permit,
         part: &Part,
-    ) -> Result<Option<StepReply>, Fault> {
+    ) -> Result<Option<StepReply>, Stop> {
         let must_yield =
             |key: &Key| self.intents.must_yield(key.token, step.id.age, Holder::Command);
         if !self.intents.permits.is_valid(step.id, permit)
@@ -416,7 +435,7 @@ impl StepRun<'_, '_, '_, '_> {
             return Ok(Some(StepReply::Conflict));
         }
         if self.intents.ledger.intents.len() + self.intents.ledger.decisions.len() >= INTENTS_MAX {
-            return Err(overloaded("a partition has too many unfinished transactions"));
+            return Err(overloaded("a partition has too many unfinished transactions").into());
         }
         if let Some(reply) = self.look_at_keys(step)? {
             return Ok(Some(reply));

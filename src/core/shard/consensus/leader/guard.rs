@@ -33,8 +33,21 @@ use crate::shard::consensus::log::Replica;
 use crate::shard::protocol::consensus::{Body, GuardId, Job, KeyBasis, LogEntry, Task};
 
 /// The Redis commands that delete their key if they give it an expiry in the past.
-const EXPIRING: [&str; 7] =
-    ["set", "getex", "restore", "expire", "pexpire", "expireat", "pexpireat"];
+const EXPIRING: [&str; 13] = [
+    "set",
+    "getex",
+    "restore",
+    "expire",
+    "pexpire",
+    "expireat",
+    "pexpireat",
+    "hsetex",
+    "hgetex",
+    "hexpire",
+    "hpexpire",
+    "hexpireat",
+    "hpexpireat",
+];
 
 /// Whether a task is a command on several keys, of which plain writes can reach some.
 #[inline]

@@ -8,6 +8,7 @@ use super::proposer::Recovery;
 use super::replies::{PendingReply, take_rechecks};
 use super::round::{Check, Evaluation, LocalRead, MajorityRead, ReadStop, Round, RoundState};
 use super::{Leader, Resign, guard};
+use crate::api::collection::hash::shows_due_fields;
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -177,7 +178,10 @@ impl Leader {
         let steps = || round.waiters.iter().map(|waiter| waiter.job.task.step());
         let is_under_lock =
             intents.has_open() && steps().flatten().any(|step| intents.is_under_lock(step));
+        // Removing them is a write that no later step or reply would have checked.
+        let has_due_fields = read.0.values().any(|object| shows_due_fields(object, read.1));
         if !is_under_lock
+            && !has_due_fields
             && round.waiters.iter().all(|waiter| needs_no_majority(&waiter.job, intents, read))
             && (self.proposer.can_reply_before_followers_apply || self.replies.is_empty())
             && env.quorums.allows_shortcuts()
@@ -190,6 +194,7 @@ impl Leader {
         {
             RoundState::Ready(round, Check::Unneeded)
         } else if !is_under_lock
+            && !has_due_fields
             && self.offer_policy.allows(env, &self.proposer.term, &round.waiters)
             && !self.proposer.lacks_voters(env)
         {

@@ -460,7 +460,8 @@ fn item(
         journal.expect_expiry(id, &key, &object);
     }
     let rule = || cx.view.merge_rule(&key);
-    let mut read = (!object.entries.is_empty()).then(|| Read::of_object(&object, rule));
+    let mut read =
+        (!object.entries.is_empty()).then(|| Read::of_object(&object, cx.now.unix_ms, rule));
     // The members are read later, and must then be no older than the cursor.
     if let Some((read, owned)) = read.as_mut().zip(cx.partitions.owned(id))
         && is_split(&object)

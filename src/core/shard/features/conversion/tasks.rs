@@ -60,8 +60,10 @@ impl Batch {
             (target, Some((read, winner))) => {
                 let payload = merge::siblings(&read.siblings, read.merge)
                     .unwrap_or_else(|| winner.payload.clone());
-                self.items
-                    .push((target.unwrap_or(key), (Kind::of(winner), payload, winner.expiry_ms)));
+                self.items.push((
+                    target.unwrap_or(key),
+                    (Kind::of(winner), payload, winner.key_expiry_ms()),
+                ));
             }
             (None, None) => self.items.push((key, (Kind::String, Bytes::new(), 0))),
             (Some(_), None) => unreachable!("a copy scans values"),

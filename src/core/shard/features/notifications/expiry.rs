@@ -134,8 +134,11 @@ pub(super) fn on_puts(cx: &Context<'_>, notifier: &mut Notifier) {
         }
         let Some(at_ms) = before.filter(|&at_ms| at_ms <= unix_ms) else { continue };
         // A purge comes first only if the log has been unavailable for a minute.
-        let is_source =
-            if uses_log(cx, &key) && !is_purge { is_own } else { is_first(cx, key.token) };
+        let is_source = if uses_log(cx, &key) && !is_purge {
+            is_own
+        } else {
+            cx.view.is_first_replica(key.token)
+        };
         if is_source {
             publish(notifier, Seq(0), key, at_ms);
         }
@@ -159,7 +162,7 @@ pub(super) fn on_timer(cx: &mut Context<'_>, notifier: &mut Notifier) {
         let Some(token) = expiries.due.take_due(now.unix_ms) else { break };
         let at_ms = *expiries.overdue.entry(token).or_insert(at_ms);
         // The other replicas give the first one time, and read nothing meanwhile.
-        if is_first(cx, token) || at_ms + RETRY_MS <= now.unix_ms {
+        if cx.view.is_first_replica(token) || at_ms + RETRY_MS <= now.unix_ms {
             examine(cx, notifier, token);
         } else {
             expiries.due.insert(token, at_ms + RETRY_MS);
@@ -200,7 +203,9 @@ fn examine(cx: &mut Context<'_>, notifier: &mut Notifier, token: Token) {
                         expiries.asked.insert(token, now.mono.plus_ms(RETRY_MS));
                     }
                 }
-                Some(at_ms) if is_first(cx, token) => publish(notifier, depends_on, key, at_ms),
+                Some(at_ms) if cx.view.is_first_replica(token) => {
+                    publish(notifier, depends_on, key, at_ms);
+                }
                 Some(_) | None => {}
             },
             Some((_, Lookup::Cold)) => {
@@ -219,11 +224,4 @@ fn publish(notifier: &mut Notifier, depends_on: Seq, key: Key, at_ms: u64) {
 
 fn uses_log(cx: &Context<'_>, key: &Key) -> bool {
     cx.view.layout().is_some_and(|layout| announces_expiry_by_log(layout, key.bucket))
-}
-
-/// Whether this node is the first replica of a token that it can reach.
-fn is_first(cx: &Context<'_>, token: Token) -> bool {
-    let Some(layout) = cx.view.layout() else { return false };
-    let mut replicas = layout.replica_set(token.partition(layout.partitions)).iter().copied();
-    replicas.find(|&node| cx.view.is_me(node) || cx.view.reaches(node)) == cx.view.me()
 }

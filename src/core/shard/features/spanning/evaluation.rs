@@ -9,6 +9,7 @@ use super::fetches::Fetches;
 use super::group::Group;
 use super::scouting::{Reach, guess_keys};
 use super::subject::Subject;
+use crate::api::collection::hash::Summary;
 use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
 use crate::api::transaction::absent_at;
 use crate::api::{Command, Fault, Page, Reply, Rerun, Transaction};
@@ -134,9 +135,13 @@ pub(super) fn evaluate(
     if let Command::GetMany { keys } = command {
         return Some(Plan::reading_all(fetches, read_many(fetches, keys)));
     }
-    // Only the leader of a key decides that it has expired.
+    // Only the leader of a key decides that it or one of its fields has expired.
     let values = fetches.keys.values().flat_map(|fetched| &fetched.value);
-    let unix_ms = values.filter_map(|value| value.expiry_ms.checked_sub(1)).fold(unix_ms, u64::min);
+    let ends = values.flat_map(|value| {
+        let summary = Summary::split(value.kind, &value.payload).unwrap_or_default().0;
+        [value.expiry_ms, summary.next_ms]
+    });
+    let unix_ms = ends.filter_map(|at_ms| at_ms.checked_sub(1)).fold(unix_ms, u64::min);
     let page_bytes = cx.partitions.chunked.page_bytes.unwrap_or(COLLECTION_PAGE_BYTES);
     let transaction =
         if let Command::Transaction(transaction) = command { Some(transaction) } else { None };

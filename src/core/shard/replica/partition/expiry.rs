@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::expired::ExpiredKeys;
 use super::schedule::Schedule;
+use crate::api::collection::hash::next_field_expiry_ms;
 use crate::api::convergent::runs::idle_resets;
 use crate::bounds::Bound;
 use crate::causality::{Dot, Entry, Object};
@@ -17,6 +18,9 @@ const SLICE_PAUSE_MS: u64 = 2;
 
 /// The longest pause before a token that has become the earliest is noticed.
 const RECHECK_MS: u64 = 500;
+
+/// The fields of a hash that expire within so many milliseconds may be removed by one write.
+const FIELD_CHECK_MS: u64 = 100;
 
 /// The purge schedule: tokens whose keys have an expiry or a collectable context.
 #[derive(Debug, Default)]
@@ -47,6 +51,9 @@ impl ExpirySchedule {
         self.expired.on_put(key, object);
         if let Some(expiry_ms) = object.expiries().min() {
             self.schedule_expiry(key.token, expiry_ms);
+        }
+        if let Some(expiry_ms) = object.entries.iter().filter_map(next_field_expiry_ms).min() {
+            self.schedule_expiry(key.token, field_check_ms(expiry_ms));
         }
         if object.entries.iter().any(Entry::is_metadata) {
             self.schedule_metadata(key.token, object, 0);
@@ -198,6 +205,11 @@ impl Horizon {
     pub(crate) fn at(until_ms: u64) -> Self {
         Self { until_ms, ..Self::default() }
     }
+}
+
+/// When a hash is examined whose next field expires at `expiry_ms`.
+pub(crate) fn field_check_ms(expiry_ms: u64) -> u64 {
+    expiry_ms.div_ceil(FIELD_CHECK_MS).saturating_mul(FIELD_CHECK_MS)
 }
 
 /// The metadata that says nothing about the key's value.

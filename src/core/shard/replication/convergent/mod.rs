@@ -18,6 +18,7 @@ mod tests;
 
 use bytes::Bytes;
 
+use crate::api::collection::hash::Summary;
 use crate::api::collection::{Kind, Pair, members};
 use crate::api::convergent::Edit;
 use crate::api::{
@@ -123,6 +124,9 @@ fn write_of_part(upload: &Upload) -> Result<ConvergentWrite, Fault> {
 fn pairs_of(kind: Kind, payload: &[u8]) -> Result<Vec<Pair>, Fault> {
     if !matches!(kind, Kind::Set | Kind::Hash) {
         return Err(needs_order(&format!("a value of type {}", kind.name())));
+    }
+    if Summary::split(kind, payload).is_some() {
+        return Err(needs_order("a hash whose fields have TTLs"));
     }
     let own = |part: &[u8]| Bytes::copy_from_slice(part);
     Ok(members(kind, payload).map(|(name, value)| (own(name), own(value))).collect())

@@ -3,7 +3,8 @@
 //! Reads hide expired values, and strict ones have the log delete them (`read/expired.rs`). Some
 //! time later, each replica independently removes the rest by cluster time, if its own clock is
 //! trusted. A key is also examined when it expires, so that counts leave it out. A purge may first
-//! have to wait for the writes of other replicas (`horizon.rs`).
+//! have to wait for the writes of other replicas (`horizon.rs`). Only the log removes the expired
+//! fields of a hash (`fields.rs`).
 //!
 //! This is not a delete and mints no dot. The partition clock still covers the removed
 //! entry, so a replica that still holds it drops it at the next merge. Only the expired version is
@@ -14,6 +15,7 @@
 //! other input, so never while a batch has locked it. The schedule is derived from the table, so it
 //! is rebuilt at startup. Source: adapted from the deletes of `DottedDB`.
 
+mod fields;
 pub(super) mod horizon;
 mod losers;
 
@@ -105,6 +107,7 @@ fn purge_token(cx: &mut Context<'_>, token: Token, cleared: &[Dot]) {
             }
         };
         cx.partitions.chunked.on_examined(&key, &object);
+        fields::examine(cx, &key, &object);
         if let Some(recent) = &mut cx.partitions.recent
             && object.expiries().any(|at_ms| at_ms <= cx.now.unix_ms)
             && !cx.partitions.expiring.expired.contains(token)

@@ -9,8 +9,10 @@
 //! Each key costs this once, and the keys of one partition share an entry of its log.
 //! The delete is a write, so it waits while writers pause for a cut (`replication/cut/`).
 //!
-//! A value that a flush may have removed is left to the log in the same way (`protocol/ledger.rs`).
+//! A value that a flush may have removed is left to the log in the same way (`protocol/ledger.rs`),
+//! and so is a hash with an expired field (`api/collection/hash.rs`).
 
+use crate::api::collection::hash::shows_due_fields;
 use crate::api::deadline::Deadline;
 use crate::api::{Fault, Op, Page, Read, Reply, Request, Variation};
 use crate::causality::{Object, PartitionClock};
@@ -74,10 +76,11 @@ struct PausedRead {
     next_poll: Mono,
 }
 
-/// Whether an object has a value that is hidden at `unix_ms`, and would be shown before.
+/// Whether an object has a value or a field that is hidden at `unix_ms`, and would be shown before.
 #[inline]
 pub(super) fn has_expired(object: &Object, unix_ms: u64) -> bool {
     object.entries.iter().any(|entry| entry.is_expired(unix_ms))
+        || shows_due_fields(object, unix_ms)
 }
 
 impl LogRead {

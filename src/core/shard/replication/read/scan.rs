@@ -534,9 +534,9 @@ impl ScanOp {
                 let next =
                     if next == DONE { DONE } else { next.with_cluster_tag(self.cluster_tag) };
                 if self.conflicts {
-                    conflicts(items, next)
+                    conflicts(items, next, cx.now.unix_ms)
                 } else {
-                    self.page(cx.view, items, next)
+                    self.page(cx, items, next)
                 }
             }
         };
@@ -556,13 +556,13 @@ impl ScanOp {
         None
     }
 
-    fn page(&self, view: &ShardView, items: Vec<(Key, Object)>, next: Token) -> Reply {
-        let values = self.shows_siblings;
+    fn page(&self, cx: &Context<'_>, items: Vec<(Key, Object)>, next: Token) -> Reply {
+        let (values, view, unix_ms) = (self.shows_siblings, cx.view, cx.now.unix_ms);
         let item = |(key, object): (Key, Object)| {
             if self.variation == Some(Variation::Versions) {
                 return (key, Some(Read::of(object.entries, None)));
             }
-            let read = values.then(|| Read::of_object(&object, || view.merge_rule(&key)));
+            let read = values.then(|| Read::of_object(&object, unix_ms, || view.merge_rule(&key)));
             (key, read)
         };
         Reply::Page(Page { items: items.into_iter().map(item).collect(), next })
@@ -652,7 +652,7 @@ const DONE: Token = Token(0);
 const ROUND_STRIDE: usize = PARTITIONS_MAX as usize;
 const ROUNDS: usize = 4;
 
-fn conflicts(items: Vec<(Key, Object)>, next: Token) -> Reply {
-    let item = |(key, object): (Key, Object)| (key, shown(&object));
+fn conflicts(items: Vec<(Key, Object)>, next: Token, unix_ms: u64) -> Reply {
+    let item = |(key, object): (Key, Object)| (key, shown(&object, unix_ms));
     Reply::Conflicts(Conflicts { items: items.into_iter().map(item).collect(), next })
 }

@@ -47,6 +47,8 @@ enum Filter {
     LocalAddr(Bytes),
     User(Bytes),
     Type(Type),
+    /// The least age in seconds.
+    Age(u64),
     /// The digest of a token.
     Token([u8; 32]),
     Caller,
@@ -166,7 +168,7 @@ fn list_filters(arguments: Arguments<'_>) -> Result<Vec<Filter>, Refusal> {
 /// A filter that is given twice counts with its last value.
 fn kill_filters(arguments: Arguments<'_>) -> Result<Vec<Filter>, Refusal> {
     let (mut id, mut addr, mut local_addr, mut user, mut kind) = (None, None, None, None, None);
-    let mut skip_caller = Some(Filter::NotCaller);
+    let (mut age, mut skip_caller) = (None, Some(Filter::NotCaller));
     for index in (2..arguments.len()).step_by(2) {
         let (is, value) = (|word| arguments.is(index, word), index + 1);
         if value == arguments.len() {
@@ -183,13 +185,20 @@ fn kill_filters(arguments: Arguments<'_>) -> Result<Vec<Filter>, Refusal> {
             user = Some(Filter::User(arguments.bytes(value)));
         } else if is("type") {
             kind = Some(Filter::Type(client_type(arguments, value)?));
+        } else if is("maxage") {
+            let seconds = arguments.number::<i64>(value);
+            let seconds =
+                seconds.ok_or_else(|| error("maxage is not an integer or out of range"))?;
+            let seconds = u64::try_from(seconds).ok().filter(|&seconds| seconds > 0);
+            age =
+                Some(Filter::Age(seconds.ok_or_else(|| error("maxage should be greater than 0"))?));
         } else if is("skipme") && (arguments.is(value, "yes") || arguments.is(value, "no")) {
             skip_caller = arguments.is(value, "yes").then_some(Filter::NotCaller);
         } else {
             return Err(syntax_error());
         }
     }
-    Ok([id, addr, local_addr, user, kind, skip_caller].into_iter().flatten().collect())
+    Ok([id, addr, local_addr, user, kind, age, skip_caller].into_iter().flatten().collect())
 }
 
 fn unblock(arguments: Arguments<'_>) -> Result<(ClientAction, Vec<Filter>), Refusal> {
@@ -241,6 +250,7 @@ impl ClientQuery {
             Filter::LocalAddr(addr) => client.addrs.is_some_and(|(_, it)| it.to_string() == *addr),
             Filter::User(user) => client.user() == user,
             Filter::Type(kind) => client.kind() == *kind,
+            Filter::Age(seconds) => client.age_s >= *seconds,
             Filter::Token(digest) => client.token.as_ref().is_some_and(|(_, it)| it == digest),
             Filter::Caller => client.id == caller,
             Filter::NotCaller => client.id != caller,

@@ -19,7 +19,7 @@ use crate::wire::resp::writer::Writer;
 use crate::wire::status::replication::Roles;
 
 /// The version of Redis whose commands and replies are the model: clients choose features by it.
-pub(in crate::wire::resp) const REDIS_VERSION: &str = "7.2.4";
+pub(in crate::wire::resp) const REDIS_VERSION: &str = "7.4.0";
 
 /// Longest name that a client may give itself, in bytes.
 const NAME_BYTES_MAX: usize = 256;

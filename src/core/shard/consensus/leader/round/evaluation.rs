@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::majority_read::Snapshot;
 use super::snapshot_requests;
+use crate::api::collection::hash::shows_due_fields;
 use crate::api::collection::paged::read_page;
 use crate::api::transaction::Listing;
 use crate::api::{Command, Fault, InternalReply, Reply, RequestId, Rerun, Transaction};
@@ -208,14 +209,15 @@ impl<'a> Evaluation<'a> {
         if !is_blind && command.keys().any(|key| corrupt.contains(key)) {
             return Err(Fault::Damaged { damaged: 1 });
         }
-        let mut reply = if let Command::Transaction(transaction) = command {
+        let stop = self.expire_fields(env, command, pages).err().map(Err);
+        let mut reply = if let (Command::Transaction(transaction), None) = (&mut *command, &stop) {
             transaction.listing = listing.filter(|listing| listing.bucket == transaction.bucket);
             transaction.wait = registration.map(Registration::wait);
             match self.run_transaction(env, transaction, environment, pages, (intents, blocked)) {
                 Some(reply) if !defers_result(&reply, job.id) => reply,
                 unfinished => return Ok(unfinished),
             }
-        } else if let Some(result) = self.run_on_pages(env, command, pages) {
+        } else if let Some(result) = stop.or_else(|| self.run_on_pages(env, command, pages)) {
             let Some(reply) = final_reply(result) else { return Ok(None) };
             reply
         } else if let Some(retry) = retry {
@@ -245,6 +247,26 @@ impl<'a> Evaluation<'a> {
         }
         self.results.remember(job, &reply);
         Ok(Some(reply))
+    }
+
+    /// Removes the due fields of the hashes that a command may show.
+    #[inline]
+    fn expire_fields(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        command: &Command,
+        pages: &mut ColdPages,
+    ) -> Result<(), Stop> {
+        let (store, mut result) = (&mut |id| env.read_page(pages, id), Ok(()));
+        for key in command.keys().filter(|_| commands::shows_fields(command)) {
+            // It goes on, so that all cold pages are asked for at once.
+            result = result.and(commands::expire_fields(&mut self.workspace, store, key));
+        }
+        // A salvage must get past damaged pages. Its parts hide the due fields.
+        result.or_else(|stop| match (command, stop) {
+            (Command::GetPart(_), Stop::Aborted(_)) => Ok(()),
+            (_, stop) => Err(stop),
+        })
     }
 
     /// Notes the keys that a command has only looked at.
@@ -440,7 +462,7 @@ impl<'a> Evaluation<'a> {
                 env.cx.clocks.script_time_us(env.cx.now, transaction.statements.len());
         }
         self.workspace.budget = BulkBudget::new(env.cx.node_memory(), pages.is_large);
-        let env = RefCell::new(env);
+        let (unix_ms, env) = (env.cx.now.unix_ms, RefCell::new(env));
         let read_late = &mut |key: &Key| {
             let may_read = key.token.partition(quorums.partitions) == partition
                 && self.late_bytes <= Some(LOG_SLOT_BYTES)
@@ -456,6 +478,10 @@ impl<'a> Evaluation<'a> {
                 return None;
             }
             let Fetch::Found(object) = env.borrow_mut().fetch(key, true) else { return None };
+            // The next round removes those fields before the script runs.
+            if shows_due_fields(&object, unix_ms) {
+                return None;
+            }
             sometimes!("a script read a key that it had not declared at once");
             *self.late_bytes.get_or_insert(0) += payload_bytes(&object);
             self.basis.iter_mut().for_each(|basis| basis.push(KeyBasis::new(key, &object)));
@@ -550,8 +576,9 @@ impl<'a> Evaluation<'a> {
             commands::run_sweep(sweep, &mut self.workspace, store, is_skipped).ok()??;
         for key in sweep.keys.iter().filter(|key| !is_skipped(key) && !intents.is_taken(key.token))
         {
-            swept.found_garbage =
-                swept.found_garbage || commands::drop_stale_names(&mut self.workspace, store, key)?;
+            swept.found_garbage = swept.found_garbage
+                || commands::drop_stale_names(&mut self.workspace, store, key)?
+                || commands::drop_stale_fields(&mut self.workspace, store, key)?;
         }
         if swept.found_garbage {
             let checked = sweep.keys.iter().filter(|key| !is_skipped(key));

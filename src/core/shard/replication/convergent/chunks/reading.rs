@@ -129,7 +129,7 @@ impl Reading {
         }
         let unsettled = std::mem::take(&mut found.seen);
         let siblings =
-            if is_split { Vec::from_iter(self.entry(found)?) } else { shown(&found.head) };
+            if is_split { Vec::from_iter(self.entry(found)?) } else { shown(&found.head, unix_ms) };
         let read = Read { context, vector_clock, unsettled, ..Read::of(siblings, None) };
         Ok(match part_cursor {
             Some(next) => Reply::Part { read: Box::new(read), next },

@@ -15,7 +15,7 @@ use peerage_core::limits::{IMPORTED_COLLECTION_BYTES_MAX, VALUE_BYTES_CEILING};
 use super::request::{Found, too_long};
 use super::server::{Reply, Server};
 use crate::tools::import::check::Contents;
-use crate::tools::import::rdb::{Text, Value, lost_field_ttls};
+use crate::tools::import::rdb::{Text, Value};
 use crate::tools::text::printable_cut;
 
 /// Most elements in a piece.
@@ -96,11 +96,16 @@ impl Pieces<'_> {
             b"none" => return Ok(None),
             b"string" => return self.string().map(Some),
             b"list" => (Kind::List, self.list(&mut text).map(|()| None)?),
-            b"set" => (Kind::Set, self.members(Kind::Set, ["SCARD", "SSCAN"], &mut text)?),
-            b"hash" => (Kind::Hash, self.members(Kind::Hash, ["HLEN", "HSCAN"], &mut text)?),
-            b"zset" => {
-                (Kind::SortedSet, self.members(Kind::SortedSet, ["ZCARD", "ZSCAN"], &mut text)?)
+            b"set" => {
+                (Kind::Set, self.members(Kind::Set, ["SCARD", "SSCAN"], &mut text).map(|()| None)?)
             }
+            b"hash" => {
+                (Kind::Hash, self.members(Kind::Hash, ["HLEN", "HSCAN"], &mut text).map(|()| None)?)
+            }
+            b"zset" => (
+                Kind::SortedSet,
+                self.members(Kind::SortedSet, ["ZCARD", "ZSCAN"], &mut text).map(|()| None)?,
+            ),
             b"stream" => (Kind::Stream, self.stream(&mut text)?),
             other => {
                 return Err(Halt::LeftOut(format!(
@@ -144,47 +149,57 @@ impl Pieces<'_> {
         Ok(())
     }
 
-    /// Reads a set, a hash or a sorted set with these commands, and returns what is lost of it.
+    /// Reads a set, a hash or a sorted set with these commands.
     fn members(
         &mut self,
         kind: Kind,
         [length, scan]: [&str; 2],
         text: &mut Text,
-    ) -> Result<Option<String>, Halt> {
+    ) -> Result<(), Halt> {
         let (width, open, close) = if kind == Kind::Set { (1, "[", "]") } else { (2, "{", "}") };
         let (mut pace, mut next) = (self.measure(length)?.0, Some(b"0".to_vec()));
         // A scan may return a member twice.
         let mut seen = BTreeSet::new();
-        let mut field_ttls = (kind == Kind::Hash).then_some(0);
+        let mut may_have_ttls = kind == Kind::Hash;
         text.raw(open);
         while let Some(cursor) = next {
             let count = pace.advance(self.server, text)?.to_string();
             let [cursor, piece] = self
                 .ask_for(pace.bytes(), scan, &[&cursor, b"COUNT", count.as_bytes()])?
                 .items()?;
-            let (strings, mut names) = (pace.strings(piece, width)?, Vec::new());
-            for member in strings.chunks_exact(width).filter(|it| seen.insert(it[0].clone())) {
-                names.push(&member[0][..]);
-                match member.get(1) {
-                    Some(value) => text.member(&member[0], value),
-                    None => text.string(&member[0]),
-                }
+            let strings = pace.strings(piece, width)?;
+            let members: Vec<_> =
+                strings.chunks_exact(width).filter(|it| seen.insert(it[0].clone())).collect();
+            let mut expiries = None;
+            if may_have_ttls && !members.is_empty() {
+                expiries = self.field_expiries(&members)?;
+                may_have_ttls = expiries.is_some();
             }
-            if let Some(before) = field_ttls.filter(|_| !names.is_empty()) {
-                field_ttls = self.count_ttls(&names)?.map(|more| before + more);
+            for (index, member) in members.into_iter().enumerate() {
+                match (member.get(1), expiries.as_ref().and_then(|it| it.get(index))) {
+                    // The field has expired since the scan.
+                    (_, Some(Reply::Integer(-2))) => {}
+                    (Some(value), Some(&Reply::Integer(at_ms @ 1..))) => {
+                        text.field(&member[0], value, at_ms.unsigned_abs());
+                    }
+                    (Some(value), _) => text.member(&member[0], value),
+                    (None, _) => text.string(&member[0]),
+                }
             }
             next = Some(cursor.text()?).filter(|cursor| cursor != b"0");
         }
         text.raw(close);
-        Ok(field_ttls.and_then(lost_field_ttls))
+        Ok(())
     }
 
-    /// How many of these fields have a TTL; `None` if the server is too old for that.
-    fn count_ttls(&mut self, names: &[&[u8]]) -> Result<Option<u64>, Halt> {
-        let count = names.len().to_string();
-        match self.ask("HPTTL", &[&[b"FIELDS", count.as_bytes()], names].concat()) {
+    /// What `HPEXPIRETIME` says of these fields; `None` if the server is too old for that.
+    fn field_expiries(&mut self, fields: &[&[Vec<u8>]]) -> Result<Option<Vec<Reply>>, Halt> {
+        let count = fields.len().to_string();
+        let mut arguments = vec![&b"FIELDS"[..], count.as_bytes()];
+        arguments.extend(fields.iter().map(|field| &field[0][..]));
+        match self.ask("HPEXPIRETIME", &arguments) {
             Err(Halt::Refused(error)) if error.starts_with(b"ERR unknown") => Ok(None),
-            reply => Ok(Some(reply?.array()?.iter().filter(|it| it.size().is_ok()).count() as u64)),
+            reply => Ok(Some(reply?.array()?)),
         }
     }
 

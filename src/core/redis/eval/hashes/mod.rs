@@ -1,8 +1,12 @@
 //! The commands on hashes.
 
+mod access;
+mod options;
+pub(in crate::redis) mod ttls;
+
 use bytes::Bytes;
 
-use super::collections::{MEMBERS, count, look, pick, pick_count, remove};
+use super::collections::{look, pick, pick_count};
 use super::ranks::bulks;
 use super::scans::scan;
 use super::strings::sum_of_floats;
@@ -14,9 +18,10 @@ use crate::planted::{Bug, planted};
 use crate::redis::commands::{Command, read, removal, write};
 use crate::redis::numbers::increment;
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error, wrong_number};
+pub(crate) use ttls::expire_fields;
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    removal("hdel", -3, |keyspace, it| remove(keyspace, it, Hash))
+    removal("hdel", -3, remove)
         .merges(|it| Ok(Edit::Remove { kind: Hash, names: it.bytes_from(2).collect() }))
         .says("key field [field ...]", "deletes fields; returns how many existed"),
     read("hexists", 3, contains).says("key field", "returns whether a field exists"),
@@ -28,8 +33,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("hincrbyfloat", 4, add_float)
         .says("key field increment", "adds a floating-point number to a field"),
     read("hkeys", 2, names).says("key", "returns all fields"),
-    read("hlen", 2, |keyspace, it| count(keyspace, it, Hash))
-        .says("key", "returns the number of fields"),
+    read("hlen", 2, count).says("key", "returns the number of fields"),
     read("hmget", -3, get_many).says("key field [field ...]", "returns the values of fields"),
     write("hmset", -4, |keyspace, it| set(keyspace, it, "hmset").map(|_| Value::ok()))
         .merges(|it| insertion(it, "hmset"))
@@ -53,7 +57,7 @@ fn get(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn get_many(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     look(keyspace, (arguments, Hash), |hash| {
-        let get = |at| Ok(hash.get(MEMBERS, arguments.at(at))?.map_or(Value::Null, Value::Bulk));
+        let get = |at| Ok(hash.member(arguments.at(at))?.map_or(Value::Null, Value::Bulk));
         (2..arguments.len()).map(get).collect::<Result<_, _>>().map(Value::Array)
     })
 }
@@ -61,19 +65,33 @@ fn get_many(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
 fn get_all(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let pair = |(name, value)| (Value::Bulk(name), Value::Bulk(value));
     look(keyspace, (arguments, Hash), |hash| {
-        Ok(Value::Map(hash.all(MEMBERS)?.into_iter().map(pair).collect()))
+        Ok(Value::Map(hash.fields()?.into_iter().map(pair).collect()))
     })
 }
 
 fn names(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     look(keyspace, (arguments, Hash), |hash| {
-        Ok(bulks(hash.all(MEMBERS)?.into_iter().map(|(name, _)| name)))
+        Ok(bulks(hash.fields()?.into_iter().map(|(name, _)| name)))
     })
 }
 
 fn values(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     look(keyspace, (arguments, Hash), |hash| {
-        Ok(bulks(hash.all(MEMBERS)?.into_iter().map(|(_, value)| value)))
+        Ok(bulks(hash.fields()?.into_iter().map(|(_, value)| value)))
+    })
+}
+
+fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    look(keyspace, (arguments, Hash), |hash| hash.field_count().map(Value::count))
+}
+
+fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    look(keyspace, (arguments, Hash), |hash| {
+        let mut removed = 0;
+        for index in 2..arguments.len() {
+            removed += usize::from(hash.remove_field(arguments.at(index))?.is_some());
+        }
+        Ok(Value::count(removed))
     })
 }
 
@@ -83,7 +101,7 @@ fn contains(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn length(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     look(keyspace, (arguments, Hash), |hash| {
-        Ok(Value::count(hash.get(MEMBERS, arguments.at(2))?.map_or(0, |value| value.len())))
+        Ok(Value::count(hash.member(arguments.at(2))?.map_or(0, |value| value.len())))
     })
 }
 
@@ -120,8 +138,8 @@ fn set(
     keyspace.open(&keyspace.key_of(arguments)?, Hash, |hash| {
         let mut added = 0;
         for at in (2..arguments.len()).step_by(2) {
-            let old = hash.insert(MEMBERS, arguments.at(at), arguments.at(at + 1))?;
-            added += usize::from(old.is_none() != planted(Bug::HashWriteMiscounted));
+            let is_new = hash.set_field(arguments.at(at), arguments.at(at + 1), 0)?;
+            added += usize::from(is_new != planted(Bug::HashWriteMiscounted));
         }
         Ok(added)
     })
@@ -139,7 +157,7 @@ fn insertion(arguments: Arguments<'_>, name: &str) -> Result<Edit, Refusal> {
 fn set_if_absent(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let is_absent = field(keyspace, arguments)?.is_none();
     if is_absent {
-        set_field(keyspace, arguments, arguments.bytes(3))?;
+        set_field(keyspace, arguments, arguments.at(3))?;
     }
     Ok(Value::flag(is_absent))
 }
@@ -150,7 +168,7 @@ fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
         Err(Rejection::NotAnInteger) => return Err(error("hash value is not an integer")),
         sum => sum?,
     };
-    set_field(keyspace, arguments, decimal(sum))?;
+    set_field(keyspace, arguments, &decimal(sum))?;
     Ok(Value::Integer(sum))
 }
 
@@ -166,25 +184,23 @@ fn add_float(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
         Err(Rejection::NotAFloat) => return Err(error("hash value is not a float")),
         sum => sum?,
     };
-    set_field(keyspace, arguments, sum.clone())?;
+    set_field(keyspace, arguments, &sum)?;
     Ok(Value::Bulk(sum))
 }
 
 /// The value of the field that the second argument names.
 fn field(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Result<Option<Bytes>, Refusal> {
-    keyspace.open(
-        &keyspace.key_of(arguments)?,
-        Hash,
-        |hash| Ok(hash.get(MEMBERS, arguments.at(2))?),
-    )
+    keyspace.open(&keyspace.key_of(arguments)?, Hash, |hash| Ok(hash.member(arguments.at(2))?))
 }
 
+/// Writes that field, and keeps its TTL.
 fn set_field(
     keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
-    value: Bytes,
+    value: &[u8],
 ) -> Result<(), Refusal> {
     keyspace.open(&keyspace.key_of(arguments)?, Hash, |hash| {
-        Ok(hash.insert(MEMBERS, arguments.bytes(2), value).map(drop)?)
+        let expiry_ms = hash.kept_expiry_ms(arguments.at(2))?;
+        Ok(hash.set_field(arguments.at(2), value, expiry_ms).map(drop)?)
     })
 }
