@@ -187,6 +187,7 @@ const UNDECLARED: [&str; 6] = [
 /// Supported commands whose replies describe the server or the connection, so that they differ.
 /// MONITOR has a comparison of its own in `differential.rs`.
 const NOT_COMPARED: &[&str] = &[
+    "acl",
     "asking",
     "auth",
     "client",
@@ -195,6 +196,7 @@ const NOT_COMPARED: &[&str] = &[
     "config",
     "hello",
     "info",
+    "module",
     "monitor",
     "quit",
     "readonly",

@@ -1,4 +1,4 @@
-//! Differential tests of SORT, GEO, LCS, shard channels, introspection and the options that are
+//! Differential tests of SORT, GEO, LCS, shard channels, introspection and the commands that are
 //! newer than Debian's Redis. The latter need the server that `REDIS_NEW` names.
 
 use rand::RngExt as _;
@@ -9,7 +9,8 @@ use super::differential::show;
 use super::{cluster, command, pipeline, replies, text};
 use crate::harness::{Node, RedisServer, Resp, Value, generator, rounds, skip, wait_at_most};
 
-pub(crate) const TEMPLATES: [&str; 4] = [SORTING, GEO, OPTIONS, SHARD_CHANNELS];
+pub(crate) const TEMPLATES: [&str; 7] =
+    [SORTING, GEO, OPTIONS, FIELD_TTLS, STRINGS, STREAMS, SHARD_CHANNELS];
 
 /// One template for each line. `(a|b)` is a choice, and `@` stands for a tag.
 const SORTING: &str = "\
@@ -45,6 +46,48 @@ const OPTIONS: &str = "\
     XREAD (COUNT 2|) STREAMS @(x|none|z) +
     WAITAOF (1|2|x) (0|-1) (0|-1)";
 
+/// Only instants are read back, so no reply depends on a clock. Redis rejects a time after 2^46 ms.
+const FIELD_TTLS: &str = "\
+    HSET @(h|i) $field (1|2) $field (3|x) ($field a-value-that-is-long-enough-to-need-pages|)
+    (HEXPIREAT @(h|i) 410244480(0|1|2)|HPEXPIREAT @(h|i) 4102444800(000|001|999)) (NX|XX|GT|LT||) \
+        FIELDS (1 $field|2 $field $field|6 a b c d e f)
+    (HEXPIRETIME|HPEXPIRETIME) @(h|i) FIELDS 6 a b c d e f
+    (HEXPIRE|HPEXPIRE|HEXPIREAT|HPEXPIREAT) @(h|h|s|none) (0|0|-1|x|70368744177664) \
+        (NX|GT|LT|LT LT|NX XX|FOO|||) FIELDS (1 a|1 a|0 a|2 a|x a|1 a b|1 a XX|1 a FIELDS 1 b)
+    (HPERSIST|HPERSIST|HGETDEL) @(h|h|i|s|none) (FIELDS|FIELDS|FIELDS|FOO) (1|2|2|2|0) $field $field
+    (HTTL|HPTTL) @(s|none) (FIELDS|FOO) (1|2|x) a
+    HGETEX @(h|i|s|none) (EXAT 4102444803|PXAT 1|PERSIST|EX (x|-1)|PERSIST PX 0|KEEPTTL|) \
+        FIELDS (1 $field|2 $field $field|2 $field $field|2 a|1 a (EX|b))
+    HSETEX @(h|h|i|i|s) (FNX|FXX|FNX FXX|||) (PXAT 4102444800500|EX 0|KEEPTTL|KEEPTTL EX 1|) \
+        FIELDS (1 $field 4|2 $field 5 $field 6|2 $field 5 $field 6|2 a 1|0 a 1)
+    (HINCRBY @h $field 1|HINCRBYFLOAT @i $field 0.5|HSETNX @h $field 7|HDEL @(h|i) $field $field)
+    (HLEN|EXISTS|PEXPIRETIME|PERSIST) @(h|i)
+    (PEXPIREAT @(h|i) 41024448(00001|99999) (NX|GT|LT|)|RENAME @h @i|COPY @i @h REPLACE|SET @s 1)
+    HMGET @(h|i) a b c d e f";
+
+const STRINGS: &str = "\
+    MSETEX (2|2|2|1|3|0) @(a|n) (1|2) @(b|l) 2 (NX|XX|NX XX|||) (EXAT 4102444800|KEEPTTL|EX 0|GET||)
+    SET @(a|b|l) (1|2|0.1|x) (IFNE (1|2)|IFNE 1 IFEQ 1|) (GET|)
+    DELEX @(a|b|l|n) (IFEQ (1|2)|IFNE (1|2)|FOO 1|IFEQ|)
+    INCREX @(n|n|a|l) (BYINT (5|-3|9223372036854775807|x)|) (LBOUND (0|7|x)||) (UBOUND (6|20)|) \
+        (SATURATE|) (EXAT 410244480(1|2)|PXAT 1|PERSIST|EX 0||) (ENX|FOO||||)
+    INCREX @(f|f|n|l) BYFLOAT (0.1|-2.5|1e20|inf|x) (LBOUND (-1|-inf|9)||) (UBOUND (2.5|inf)|) \
+        (SATURATE|)
+    (GET|PEXPIRETIME) @(a|b|n|f)
+    (SET @(x|y|z) (a|bc|Zde|0123)|DEL @(l|f) @n|RPUSH @l 1)
+    BITOP (DIFF|DIFF1|ANDOR|ONE|AND) @d @(x|y|none) (@(y|z|z|l)|@y @z|)
+    GET @d";
+
+const STREAMS: &str = "\
+    XADD @x (ACKED|DELREF|KEEPREF||) (MAXLEN (3|6)||) 1-* a b
+    (XADD @x 1-* a b|XGROUP (CREATE|CREATE|DESTROY) @x h (0|)|XGROUP CREATE @x g 0|DEL @x)
+    XADD @x 1-* a b
+    XREADGROUP GROUP (g|h) c COUNT (1|3) (CLAIM (9999999|9999999|-1|x)|) (NOACK||) STREAMS @x >
+    (XDELEX @(x|x|x|none)|XACKDEL @x (g|g|h|none)) (ACKED|DELREF|KEEPREF|ACKED ACKED|) \
+        IDS (2|2|2|2|1|3|0) 1-(0|1|2|3) 1-(1|2|4|5)
+    XTRIM @x (MAXLEN (0|2|5)|MINID 1-(2|6)) (ACKED|ACKED|DELREF|KEEPREF|ACKED DELREF)
+    (XRANGE @x - +|XPENDING @x (g|h)|XACK @x (g|h) 1-(0|1|2) 1-(3|4))";
+
 const SHARD_CHANNELS: &str = "\
     HELLO 3 | PSUBSCRIBE * | SUBSCRIBE c | SSUBSCRIBE c | SSUBSCRIBE d | SUNSUBSCRIBE d
     SPUBLISH c 1 | PUBLISH c 2 | EVAL redis.call('spublish','c',3) 0 | SPUBLISH d 4 | \
@@ -53,6 +96,7 @@ const SHARD_CHANNELS: &str = "\
 
 fn expand(template: &str, random: &mut Xoshiro256PlusPlus) -> String {
     let mut line = template.replace('@', "{t}").replace("$size", "(0|30|200|900|2000)");
+    line = line.replace("$field", "(a|b|c|d|e|f)");
     while let Some(start) = line.rfind('(') {
         let end = start + line[start..].find(')').expect("a closing bracket");
         let choices: Vec<String> = line[start + 1..end].split('|').map(String::from).collect();
@@ -119,10 +163,12 @@ fn the_nearest_and_farthest_of_many_places_are_those_of_redis() {
 }
 
 #[test]
-fn newer_options_answer_as_in_redis() {
+fn newer_commands_and_options_answer_as_in_redis() {
     let Ok(program) = std::env::var("REDIS_NEW") else { return skip("it needs $REDIS_NEW") };
     let flags = ["--appendonly", "yes", "--appendfsync", "always"];
-    compare(&RedisServer::start_program(&program, &flags).unwrap(), OPTIONS);
+    for templates in [OPTIONS, FIELD_TTLS, STRINGS, STREAMS] {
+        compare(&RedisServer::start_program(&program, &flags).unwrap(), templates);
+    }
 }
 
 #[test]
@@ -166,11 +212,13 @@ fn libraries_can_detect_features() {
     }
     let [ours, redis] = clients.each_mut().map(|it| it.say("COMMAND INFO xgroup|create"));
     assert_eq!(ours.array()[0].array()[..2], redis.array()[0].array()[..2]);
-    for name in ["HEXPIRE", "hgetex", "MSETEX", "XDELEX", "JSON.GET", "FT.SEARCH"] {
+    for name in ["DIGEST", "delifeq", "JSON.GET", "FT.SEARCH"] {
         for reply in clients.each_mut().map(|it| show(&it.say(name))) {
             assert!(reply.contains(&format!("\"ERR unknown command '{name}'")), "{reply}");
         }
     }
+    let [ours, redis] = clients.each_mut().map(|it| replies(it, "MODULE LIST | ACL WHOAMI"));
+    assert_eq!(ours, redis);
     let run_id = |node: &Node| {
         text(&node.resp().say("INFO server"))
             .lines()

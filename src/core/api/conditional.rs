@@ -171,6 +171,8 @@ pub enum Condition {
     Version(Bytes),
     /// The key holds exactly this value.
     Value(Bytes),
+    /// The key is absent, or holds another string: `IFNE`.
+    OtherValue(Bytes),
 }
 
 /// Why a command of the log was refused. Nothing was applied.

@@ -2,6 +2,8 @@
 //!
 //! Error messages and rounding match Redis 7.4, because clients depend on them.
 
+use std::mem::discriminant;
+
 use super::{Arguments, Refusal, error, not_an_integer, syntax_error};
 use crate::api::{Condition, ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf};
 
@@ -178,10 +180,25 @@ pub(crate) fn of_increment(arguments: Arguments<'_>) -> Result<i64, Refusal> {
     amount.checked_neg().ok_or_else(|| error("decrement would overflow"))
 }
 
+/// The condition on a value, if the argument at `index` begins one.
+pub(crate) fn comparison(
+    arguments: Arguments<'_>,
+    index: usize,
+) -> Result<Option<Condition>, Refusal> {
+    if arguments.is(index, "ifdeq") || arguments.is(index, "ifdne") {
+        return Err(error(
+            "IFDEQ and IFDNE are not supported: compare the value with IFEQ or IFNE",
+        ));
+    }
+    let value = || arguments.bytes(index + 1);
+    let equal = arguments.is(index, "ifeq").then(|| Condition::Value(value()));
+    Ok(equal.or_else(|| arguments.is(index, "ifne").then(|| Condition::OtherValue(value()))))
+}
+
 /// The options of a `SET`.
 #[derive(Debug, Default)]
 pub(crate) struct SetOptions {
-    /// `NX`, `XX` or `IFEQ`. As in Redis, one may be repeated, and two are a syntax error.
+    /// `NX`, `XX`, `IFEQ` or `IFNE`. As in Redis, one may be repeated, and two are a syntax error.
     pub(crate) condition: Option<Condition>,
     pub(crate) expiry: Expiry,
     /// `GET`.
@@ -190,29 +207,43 @@ pub(crate) struct SetOptions {
 
 impl SetOptions {
     pub(crate) fn parse(arguments: Arguments<'_>) -> Result<Self, Refusal> {
-        let (mut options, mut expiry, mut index) = (Self::default(), ExpiryOption::default(), 3);
+        Self::parse_from(arguments, 3, "set")
+    }
+
+    /// The options of an `MSETEX`, which begin at `index`.
+    pub(crate) fn of_msetex(arguments: Arguments<'_>, index: usize) -> Result<Self, Refusal> {
+        Self::parse_from(arguments, index, "msetex")
+    }
+
+    fn parse_from(arguments: Arguments<'_>, mut index: usize, name: &str) -> Result<Self, Refusal> {
+        let (mut options, mut expiry) = (Self::default(), ExpiryOption::default());
+        let has_one_key = name == "set";
         while index < arguments.len() {
             if let Some(words) = expiry.take(arguments, index, "keepttl")? {
                 index += words;
                 continue;
             }
-            match (arguments.at(index).to_ascii_lowercase().as_slice(), &options.condition) {
-                (b"get", _) => options.previous = true,
-                (b"nx", None | Some(Condition::Absent)) => {
-                    options.condition = Some(Condition::Absent);
-                }
-                (b"ifeq", None | Some(Condition::Value(_))) if index + 1 < arguments.len() => {
-                    index += 1;
-                    options.condition = Some(Condition::Value(arguments.bytes(index)));
-                }
-                (b"xx", None | Some(Condition::Present)) => {
-                    options.condition = Some(Condition::Present);
-                }
-                _ => return Err(syntax_error()),
+            if has_one_key && arguments.is(index, "get") {
+                options.previous = true;
+                index += 1;
+                continue;
             }
-            index += 1;
+            let (condition, words) = if arguments.is(index, "nx") {
+                (Condition::Absent, 1)
+            } else if arguments.is(index, "xx") {
+                (Condition::Present, 1)
+            } else if has_one_key && index + 1 < arguments.len() {
+                (comparison(arguments, index)?.ok_or_else(syntax_error)?, 2)
+            } else {
+                return Err(syntax_error());
+            };
+            let kind = discriminant(&condition);
+            if options.condition.replace(condition).is_some_and(|old| discriminant(&old) != kind) {
+                return Err(syntax_error());
+            }
+            index += words;
         }
-        Ok(Self { expiry: expiry.of_write(arguments, "set")?, ..options })
+        Ok(Self { expiry: expiry.of_write(arguments, name)?, ..options })
     }
 
     /// Whether the write or its reply depends on the old value.

@@ -8,6 +8,7 @@ use crate::redis::eval::keyless;
 /// What the connection does for a command. Each is named after its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
+    Acl,
     Auth,
     Client,
     Cluster,
@@ -34,6 +35,7 @@ pub(crate) enum Control {
     KvSearch,
     KvSession,
     KvVerify,
+    Module,
     Monitor,
     Multi,
     /// A command of cluster-aware clients that has nothing to do here.
@@ -102,6 +104,9 @@ pub(super) const CONNECTION: &[Command] = &[
 ];
 
 pub(super) const SERVER: &[Command] = &[
+    control("acl", -2, Group::Node, Control::Acl)
+        .with(subcommands::ACL)
+        .says("SUBCOMMAND [argument ...]", "names the user of this connection"),
     control("cluster", -2, Group::Node, Control::Cluster)
         .with(subcommands::CLUSTER)
         .says("SUBCOMMAND [argument ...]", "returns the slot map and cluster membership"),
@@ -125,6 +130,9 @@ pub(super) const SERVER: &[Command] = &[
         .says("SUBCOMMAND [argument ...]", "manages the stored libraries of functions"),
     control("info", -1, Group::Node, Control::Info)
         .says("[section ...]", "returns information about this node and its cluster"),
+    control("module", -2, Group::Node, Control::Module)
+        .with(subcommands::MODULE)
+        .says("SUBCOMMAND [argument ...]", "tells clients that no module is loaded"),
     control("monitor", 1, Group::Node, Control::Monitor)
         .role(Some(Role::Admin))
         .says("", "streams the commands that this node receives, without credentials"),

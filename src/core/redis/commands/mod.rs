@@ -46,6 +46,8 @@ pub struct Command {
     pub keys: (i8, i8, i8),
     /// The index of an argument that says how many keys follow it.
     key_count_at: Option<usize>,
+    /// Whether a value follows each of those keys.
+    counts_pairs: bool,
     /// Finds the keys of a command that has them after a keyword.
     key_finder: Option<KeyFinder>,
     pub group: Group,
@@ -158,6 +160,7 @@ impl Command {
             arity,
             keys: (0, 0, 0),
             key_count_at: None,
+            counts_pairs: false,
             key_finder: None,
             group: Group::Read,
             role: Some(Role::Read),
@@ -227,11 +230,12 @@ impl Command {
             first..end.min(arguments.len())
         };
         let found = self.key_finder.map_or(0..0, |find| find(arguments));
+        let width = 1 + usize::from(self.counts_pairs);
         let counted = self.key_count_at.map_or(found, |index| {
-            let count = arguments.number::<usize>(index).filter(|&it| it < arguments.len() - index);
-            index + 1..index + 1 + count.unwrap_or(0)
+            let words = arguments.number::<usize>(index).map(|count| count.saturating_mul(width));
+            index + 1..index + 1 + words.filter(|&it| it < arguments.len() - index).unwrap_or(0)
         });
-        fixed.step_by(step.max(1)).chain(counted)
+        fixed.step_by(step.max(1)).chain(counted.step_by(width))
     }
 
     /// The subcommand of this name, in any case.
@@ -271,6 +275,11 @@ impl Command {
     /// Replaces the fixed positions. Call [`Self::keys`] afterwards if it has some as well.
     pub(super) const fn counted_keys(self, index: usize) -> Self {
         Self { key_count_at: Some(index), ..self.keys(0, 0, 0) }
+    }
+
+    /// The same for a command that has a value after each key.
+    pub(super) const fn counted_pairs(self, index: usize) -> Self {
+        Self { counts_pairs: true, ..self.counted_keys(index) }
     }
 
     pub(super) const fn found_keys(self, find: KeyFinder) -> Self {

@@ -8,9 +8,8 @@
 
 use super::{Command, Route};
 
-const NEWER: &str = "it is newer than Redis 7.4; a script can do the same";
+const COMPARISON: &str = "use DELEX with IFEQ, which compares the value itself";
 const HYPERLOGLOG: &str = "it tests the internals of Redis; GET returns the registers";
-const ACL: &str = "users and their permissions are in the tokens file (`peerage token --help`)";
 const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
@@ -24,14 +23,13 @@ const MODULES: &str = "it belongs to a Redis module that has no equivalent here"
 
 #[rustfmt::skip]
 pub(super) const REFUSED: &[(&str, &[&str])] = &[
-    (ACL, &["acl"]),
     (MODULES, &[
         "bf.add", "bf.exists", "cf.add", "cf.exists", "cms.initbydim", "graph.query", "json.del",
         "json.get", "json.mget", "json.mset", "json.set", "json.type", "tdigest.create", "topk.add",
         "ts.add", "ts.range",
     ]),
     (PERSISTENCE, &["bgrewriteaof", "bgsave", "lastsave", "save"]),
-    (PROCESS, &["debug", "module", "shutdown"]),
+    (PROCESS, &["debug", "shutdown"]),
     (DUMPS, &["migrate"]),
     (REPLICATION, &["failover", "psync", "replicaof", "restore-asking", "slaveof"]),
     (SEARCH, &[
@@ -43,7 +41,7 @@ pub(super) const REFUSED: &[(&str, &[&str])] = &[
         "vrem", "vsetattr", "vsim",
     ]),
     (OWN, &["kv.ring"]),
-    (NEWER, &["delex", "delifeq", "msetex", "xackdel", "xdelex"]),
+    (COMPARISON, &["delifeq", "digest"]),
     (ADMIN, &["latency", "lolwut"]),
     (DATABASES, &["swapdb"]),
     (HYPERLOGLOG, &["pfdebug", "pfselftest"]),
@@ -52,5 +50,5 @@ pub(super) const REFUSED: &[(&str, &[&str])] = &[
 /// Whether a command is refused, and a plain Redis of the reported version lacks it too. Libraries
 /// probe for such commands, and fall back only on the error of Redis.
 pub(crate) fn is_unknown_to_redis(command: &Command) -> bool {
-    matches!(command.route, Route::Refused(NEWER | SEARCH | MODULES))
+    matches!(command.route, Route::Refused(COMPARISON | SEARCH | MODULES))
 }

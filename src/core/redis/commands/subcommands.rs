@@ -13,6 +13,9 @@ const fn sub(
 
 const HELP: Subcommand = sub("help", 2, "", "prints this help");
 
+pub(super) const ACL: &[Subcommand] =
+    &[HELP, sub("whoami", 2, "", "returns the name of the connection's token, or default")];
+
 pub(super) const CLIENT: &[Subcommand] = &[
     sub("caching", 3, "YES|NO", "chooses whether the keys of the next command are tracked"),
     sub("getname", 2, "", "returns the connection's name"),
@@ -100,6 +103,8 @@ pub(in crate::redis) const MEMORY: &[Subcommand] = &[
     HELP,
     sub("usage", -3, "key [SAMPLES count]", "returns the stored bytes of a key and its value"),
 ];
+
+pub(super) const MODULE: &[Subcommand] = &[HELP, sub("list", 2, "", "returns an empty list")];
 
 pub(in crate::redis) const OBJECT: &[Subcommand] = &[
     sub("encoding", 3, "key", "returns the encoding of Redis that is most like that of a value"),

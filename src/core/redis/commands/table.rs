@@ -4,7 +4,7 @@ use super::refused::REFUSED;
 use super::{Command, Group, Route, control};
 use crate::redis::eval::keys::{self, inspection};
 use crate::redis::eval::{
-    bits, hashes, hyperloglog, lcs, lists, sets, sorted_sets, streams, strings,
+    bits, hashes, hyperloglog, increx, lcs, lists, sets, sorted_sets, streams, strings,
 };
 use crate::redis::script;
 
@@ -12,6 +12,7 @@ use crate::redis::script;
 const FAMILIES: &[(&str, &[Command])] = &[
     ("string", strings::COMMANDS),
     ("string", lcs::COMMANDS),
+    ("string", increx::COMMANDS),
     ("bitmap", bits::COMMANDS),
     ("hyperloglog", hyperloglog::COMMANDS),
     ("hash", hashes::COMMANDS),
@@ -164,6 +165,8 @@ mod tests {
             ("BLMPOP 0 2 a b LEFT", &[3, 4], true),
             ("ZUNIONSTORE d 2 a b WEIGHTS 1 2", &[1, 3, 4], true),
             ("ZUNIONSTORE d 3 a b", &[1], true),
+            ("MSETEX 2 a 1 b 2 EX 9", &[2, 4], true),
+            ("MSETEX 2 a 1 b", &[], true),
         ] {
             let statement = Statement::new(line.split(' '));
             let arguments = Arguments::of(&statement, BucketId::default());

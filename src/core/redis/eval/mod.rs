@@ -20,6 +20,7 @@ mod dump_tests;
 mod fuzz;
 pub(crate) mod hashes;
 pub(super) mod hyperloglog;
+pub(super) mod increx;
 pub(super) mod keyless;
 pub(super) mod keys;
 mod keyspace;

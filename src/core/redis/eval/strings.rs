@@ -20,6 +20,8 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("decrby", 3, add)
         .shortcut(Shortcut::Increment)
         .says("key decrement", "subtracts from a counter; returns its new value"),
+    removal("delex", -2, delete_if)
+        .says("key [IFEQ old] [IFNE old]", "deletes a key if it has, or has not, a value"),
     read("get", 2, get)
         .shortcut(Shortcut::Get)
         .says("key", "returns a key's value (the winner among siblings), or null"),
@@ -50,6 +52,11 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .keys(1, -1, 2)
         .shortcut(Shortcut::Mset)
         .says("key value [key value ...]", "writes keys, all or nothing"),
+    write("msetex", -4, msetex).counted_pairs(1).says(
+        "numkeys key value [key value ...] [NX|XX] \
+         [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
+        "writes keys with one TTL, all or nothing; returns whether it did",
+    ),
     write("msetnx", -3, msetnx)
         .keys(1, -1, 2)
         .says("key value [key value ...]", "writes keys if none of them exists"),
@@ -57,7 +64,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .shortcut(Shortcut::Setex)
         .says("key milliseconds value", "like SETEX, in milliseconds"),
     write("set", -3, set_with_options).shortcut(Shortcut::Set).says(
-        "key value [NX] [XX] [IFEQ old] [GET] \
+        "key value [NX] [XX] [IFEQ old] [IFNE old] [GET] \
          [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
         "writes a key, replacing its value",
     ),
@@ -160,6 +167,7 @@ pub(super) fn holds(
         Condition::Absent => !keyspace.exists(key),
         Condition::Present => keyspace.exists(key),
         Condition::Value(value) => keyspace.string(key)?.as_ref() == Some(value),
+        Condition::OtherValue(value) => keyspace.string(key)?.as_ref() != Some(value),
     })
 }
 
@@ -170,6 +178,47 @@ fn msetnx(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
         set_all(keyspace, pairs)?;
     }
     Ok(Value::flag(is_free))
+}
+
+fn msetex(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    let count = arguments.number::<i32>(1).and_then(|count| usize::try_from(count).ok());
+    let count = count.filter(|&count| count > 0).ok_or_else(|| error("invalid numkeys value"))?;
+    let end = 2 + 2 * count;
+    if end > arguments.len() {
+        return Err(error("wrong number of key-value pairs"));
+    }
+    let SetOptions { condition, expiry, .. } = SetOptions::of_msetex(arguments, end)?;
+    let condition = condition.unwrap_or(Condition::Always);
+    for index in (2..end).step_by(2) {
+        if !holds(keyspace, &arguments.key(index)?, &condition)? {
+            return Ok(Value::flag(false));
+        }
+    }
+    for index in (2..end).step_by(2) {
+        let key = arguments.key(index)?;
+        let expiry_ms = keyspace.new_expiry_ms(&key, expiry);
+        keyspace.set_string(&key, arguments.bytes(index + 1), expiry_ms)?;
+    }
+    Ok(Value::flag(true))
+}
+
+/// DELEX. As in Redis, the condition is checked only for a string that exists.
+fn delete_if(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    if ![2, 4].contains(&arguments.len()) {
+        return Err(wrong_number("delex"));
+    }
+    let key = arguments.key(1)?;
+    if arguments.len() == 4 && keyspace.exists(&key) {
+        if keyspace.string(&key).is_err() {
+            return Err(error("Key should be of string type if conditions are specified"));
+        }
+        let condition = options::comparison(arguments, 2)?;
+        let invalid = || error("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+        if !holds(keyspace, &key, &condition.ok_or_else(invalid)?)? {
+            return Ok(Value::flag(false));
+        }
+    }
+    Ok(Value::flag(keyspace.take(&key).is_some()))
 }
 
 fn pairs(arguments: Arguments<'_>, name: &str) -> Result<Vec<(Key, Bytes)>, Refusal> {
@@ -246,16 +295,25 @@ pub(super) fn add_float_to(
     Ok(sum)
 }
 
-/// Adds two floats. The arithmetic is exact, so its cost grows with the square of their digits.
 pub(super) fn sum_of_floats(
     keyspace: &Keyspace<'_>,
     old: &[u8],
     by: &[u8],
 ) -> Result<Result<Bytes, Rejection>, Fault> {
-    let has_exponent = old.iter().chain(by).any(|byte| b"eEpP".contains(byte));
-    let digits = if has_exponent { 1_000 } else { 0 } + (old.len() + by.len()).min(1_000) as u64;
-    keyspace.meter().spend(1_000 + digits * digits / 8)?;
+    pay_for_floats(keyspace, [old, by].into_iter())?;
     Ok(add_floats(old, by).map(Bytes::from))
+}
+
+/// Pays for adding floats. The arithmetic is exact, so its cost grows with the square of their
+/// digits.
+pub(super) fn pay_for_floats<'a>(
+    keyspace: &Keyspace<'_>,
+    texts: impl Iterator<Item = &'a [u8]> + Clone,
+) -> Result<(), Fault> {
+    let has_exponent = texts.clone().flatten().any(|byte| b"eEpP".contains(byte));
+    let length: usize = texts.map(<[u8]>::len).sum();
+    let digits = if has_exponent { 1_000 } else { 0 } + length.min(1_000) as u64;
+    keyspace.meter().spend(1_000 + digits * digits / 8)
 }
 
 /// Replaces a value, and keeps its expiry.

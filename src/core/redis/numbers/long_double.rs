@@ -19,7 +19,7 @@ const DECIMALS: u8 = 17;
 
 /// A finite number: `significand * 2^exponent`.
 #[derive(Clone, Copy, Debug, Default)]
-struct Float {
+pub(crate) struct Float {
     is_negative: bool,
     significand: u128,
     exponent: i64,
@@ -27,31 +27,71 @@ struct Float {
 
 /// The sum of two numbers, as Redis stores and returns it.
 pub(crate) fn add(left: &[u8], right: &[u8]) -> Result<String, Rejection> {
-    let (left, right) = parse(left)?.zip(parse(right)?).ok_or(Rejection::NotFinite)?;
-    let exponent = left.exponent.min(right.exponent);
-    let aligned = |it: Float| times_two_to(it.significand.into(), it.exponent - exponent);
-    let (first, second) = (aligned(left), aligned(right));
-    let (is_negative, sum) = if left.is_negative == right.is_negative {
-        (left.is_negative, first + second)
-    } else if first >= second {
-        (left.is_negative, first - second)
-    } else {
-        (right.is_negative, second - first)
-    };
-    let sum = round(&sum, &one(), exponent).ok_or(Rejection::NotFinite)?;
-    Ok(print(Float { is_negative, ..sum }))
+    let (left, right) =
+        Float::parse(left)?.zip(Float::parse(right)?).ok_or(Rejection::NotFinite)?;
+    Ok(left.plus(right).ok_or(Rejection::NotFinite)?.print())
 }
 
-/// Parses a decimal or hexadecimal number. `None` = it is an infinity.
-fn parse(text: &[u8]) -> Result<Option<Float>, Rejection> {
-    let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= TEXT_BYTES_MAX);
-    let text = text.ok_or(Rejection::NotAFloat)?.to_ascii_lowercase();
-    let (is_negative, text) = split_sign(&text);
-    if text == "inf" || text == "infinity" {
-        return Ok(None);
+impl Float {
+    /// Parses a decimal or hexadecimal number. `None` = it is an infinity.
+    pub(crate) fn parse(text: &[u8]) -> Result<Option<Self>, Rejection> {
+        let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= TEXT_BYTES_MAX);
+        let text = text.ok_or(Rejection::NotAFloat)?.to_ascii_lowercase();
+        let (is_negative, text) = split_sign(&text);
+        if text == "inf" || text == "infinity" {
+            return Ok(None);
+        }
+        let number = parse_magnitude(text).ok_or(Rejection::NotAFloat)?;
+        Ok(Some(Self { is_negative, ..number }))
     }
-    let number = parse_magnitude(text).ok_or(Rejection::NotAFloat)?;
-    Ok(Some(Float { is_negative, ..number }))
+
+    /// The finite number of a sign that is farthest from zero.
+    pub(crate) const fn largest(is_negative: bool) -> Self {
+        Self { is_negative, significand: (1 << PRECISION) - 1, exponent: EXPONENT_END - PRECISION }
+    }
+
+    pub(crate) fn negated(self) -> Self {
+        Self { is_negative: !self.is_negative, ..self }
+    }
+
+    /// The rounded sum; `None` if it is too large.
+    pub(crate) fn plus(self, other: Self) -> Option<Self> {
+        let (is_negative, sum, exponent) = self.exact_sum(other);
+        Some(Self { is_negative, ..round(&sum, &one(), exponent)? })
+    }
+
+    pub(crate) fn is_below(self, other: Self) -> bool {
+        let (is_negative, difference, _) = self.exact_sum(other.negated());
+        is_negative && difference != BigUint::ZERO
+    }
+
+    /// The sign, the magnitude and the binary exponent of the sum.
+    fn exact_sum(self, other: Self) -> (bool, BigUint, i64) {
+        let exponent = self.exponent.min(other.exponent);
+        let aligned = |it: Self| times_two_to(it.significand.into(), it.exponent - exponent);
+        let (first, second) = (aligned(self), aligned(other));
+        if self.is_negative == other.is_negative {
+            (self.is_negative, first + second, exponent)
+        } else if first >= second {
+            (self.is_negative, first - second, exponent)
+        } else {
+            (other.is_negative, second - first, exponent)
+        }
+    }
+
+    pub(crate) fn print(self) -> String {
+        let scaled = times_ten_to(self.significand.into(), DECIMALS.into());
+        let scaled = divide_rounding(
+            &times_two_to(scaled, self.exponent),
+            &times_two_to(one(), -self.exponent),
+        );
+        let sign = if self.is_negative && scaled != BigUint::ZERO { "-" } else { "" };
+        let digits = format!("{scaled:0width$}", width = usize::from(DECIMALS) + 1);
+        let (whole, fraction) = digits.split_at(digits.len() - usize::from(DECIMALS));
+        let fraction = fraction.trim_end_matches('0');
+        let point = if fraction.is_empty() { "" } else { "." };
+        format!("{sign}{whole}{point}{fraction}")
+    }
 }
 
 /// `None` = it is malformed, too large, or so small that it would round to zero.
@@ -110,20 +150,6 @@ fn round(numerator: &BigUint, denominator: &BigUint, scale: i64) -> Option<Float
     let is_finite = bits(&quotient) + exponent <= EXPONENT_END;
     let significand = u128::try_from(quotient).expect("it has at most 65 bits");
     is_finite.then_some(Float { is_negative: false, significand, exponent })
-}
-
-fn print(number: Float) -> String {
-    let scaled = times_ten_to(number.significand.into(), DECIMALS.into());
-    let scaled = divide_rounding(
-        &times_two_to(scaled, number.exponent),
-        &times_two_to(one(), -number.exponent),
-    );
-    let sign = if number.is_negative && scaled != BigUint::ZERO { "-" } else { "" };
-    let digits = format!("{scaled:0width$}", width = usize::from(DECIMALS) + 1);
-    let (whole, fraction) = digits.split_at(digits.len() - usize::from(DECIMALS));
-    let fraction = fraction.trim_end_matches('0');
-    let point = if fraction.is_empty() { "" } else { "." };
-    format!("{sign}{whole}{point}{fraction}")
 }
 
 /// The quotient, rounded to the nearest integer, with ties to the even one.

@@ -4,7 +4,7 @@ pub(crate) mod double;
 mod long_double;
 
 pub(crate) use double::timeout_ms;
-pub(crate) use long_double::add as add_floats;
+pub(crate) use long_double::{Float, add as add_floats};
 
 use crate::api::Rejection;
 

@@ -27,8 +27,8 @@ const NOT_DRAWN: &[(&str, &str)] = &[
     ),
     (
         "they concern a connection or a node, and no key",
-        "asking auth client cluster command config hello info monitor quit readonly readwrite \
-         replconf reset role sentinel slowlog sync time",
+        "acl asking auth client cluster command config hello info module monitor quit readonly \
+         readwrite replconf reset role sentinel slowlog sync time",
     ),
 ];
 
@@ -42,7 +42,7 @@ const FORMS: &[(&str, &str)] = &[
     ("getex", "key PERSIST / key EX seconds / key PX milliseconds / key PXAT 1"),
     (
         "set",
-        "key value [NX|XX] [GET] [PX milliseconds] / key value [IFEQ old] [GET] [KEEPTTL] / \
+        "key value [NX|XX] [GET] [PX milliseconds] / key value [IFEQ|IFNE old] [GET] [KEEPTTL] / \
          key value EXAT unix-time-seconds / key value PXAT 1",
     ),
     ("hexpire", "key seconds [NX|XX|GT|LT] FIELDS 2 field field"),
@@ -59,6 +59,9 @@ const FORMS: &[(&str, &str)] = &[
         "key [FNX|FXX] PX milliseconds FIELDS 2 field value field value / \
          key [KEEPTTL] FIELDS 1 field value / key PXAT 1 FIELDS 1 field value",
     ),
+    ("delex", "key [IFEQ|IFNE old]"),
+    ("msetex", "2 key value key value [NX|XX] [PX milliseconds] / 1 key value KEEPTTL"),
+    ("increx", "key [BYINT increment] [UBOUND old] [SATURATE] [PX milliseconds [ENX]]"),
     ("restore", "key 0|milliseconds payload [REPLACE]"),
     ("memory", "USAGE key"),
     ("object", "REFCOUNT key"),
@@ -74,7 +77,9 @@ const FORMS: &[(&str, &str)] = &[
     ("zrange", "key start stop [REV] [WITHSCORES] / key min max BYSCORE [LIMIT offset count]"),
     ("zrangestore", "destination source start stop [REV] / destination source min max BYSCORE"),
     ("xadd", "key [NOMKSTREAM] [MAXLEN count] 1-* field value"),
-    ("xtrim", "key MAXLEN count / key MINID id"),
+    ("xtrim", "key MAXLEN count [DELREF|ACKED] / key MINID id"),
+    ("xdelex", "key [DELREF|ACKED] IDS 2 id id"),
+    ("xackdel", "key group [DELREF|ACKED] IDS 2 id id"),
     ("xsetid", "key 1-9"),
     ("xrange", "key -|id + [COUNT count]"),
     ("xrevrange", "key +|id - [COUNT count]"),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::admin::{describe, node, slow_log};
 use super::answer::Body;
-use super::plan::{Client, Planner, request_id};
+use super::plan::{Client, Planner, SHOWN_BYTES_MAX, request_id};
 use super::transaction::Transactions;
 use super::{own, search, wait};
 use crate::api::{Attempt, Session, databases};
@@ -63,6 +63,11 @@ impl Planner {
             Control::KvSession => self.immediate(own::session(arguments, session)?),
             Control::KvBucket => self.immediate(own::bucket(arguments, session)?),
             Control::Auth => self.immediate(node::auth(&mut session.access, arguments)?),
+            Control::Acl => self.immediate(acl(command, arguments, session)?),
+            Control::Module => self.immediate(match describe::subcommand(command, arguments)? {
+                "list" => Body::Bulks(Vec::new()),
+                _ => Body::Help(command),
+            }),
             Control::Command => self.immediate(describe::command(command, arguments)?),
             Control::Config => self.config(command, arguments, session)?,
             Control::Slowlog => self.immediate(slow_log::plan(command, arguments)?),
@@ -143,6 +148,25 @@ impl Planner {
         self.client.next_id = Some((request_id(arguments, 1)?, attempt(arguments)?));
         Ok(Body::Done)
     }
+}
+
+fn acl(
+    command: &'static Command,
+    arguments: Arguments<'_>,
+    session: &Session,
+) -> Result<Body, Refusal> {
+    if command.subcommand(arguments.at(1)).is_none() {
+        return Err(error(&format!(
+            "ACL {} is not supported: users and their permissions are in the tokens file \
+             (`peerage token --help`)",
+            arguments.shown(1, SHOWN_BYTES_MAX).to_ascii_uppercase()
+        )));
+    }
+    if describe::subcommand(command, arguments)? == "help" {
+        return Ok(Body::Help(command));
+    }
+    let name = session.access.grant().map_or("default", |grant| &grant.name);
+    Ok(Body::Bulk(Bytes::copy_from_slice(name.as_bytes())))
 }
 
 /// Parses whether `KV.ID` declares a first attempt or a possible retry.

@@ -47,6 +47,7 @@ const CONTROLS: &[Control] = &[
 
 /// The same for the commands that have subcommands.
 const SUBCOMMANDS: &[(Control, &str)] = &[
+    (Control::Acl, "help whoami"),
     (
         Control::Client,
         "caching getname getredir help id info kill list no-evict no-touch reply setinfo setname \
@@ -55,6 +56,7 @@ const SUBCOMMANDS: &[(Control, &str)] = &[
     (Control::Cluster, "countkeysinslot getkeysinslot help info keyslot myid nodes shards slots"),
     (Control::Command, "count docs getkeys help info list"),
     (Control::Config, "get help"),
+    (Control::Module, "help list"),
     (Control::Pubsub, "help numsub shardnumsub"),
     (Control::Script, "exists help load"),
 ];

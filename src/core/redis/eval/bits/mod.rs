@@ -28,7 +28,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("bitfield_ro", -2, fields::run)
         .says("key [GET type offset ...]", "like BITFIELD, but only reads"),
     write("bitop", -4, combine).keys(2, -1, 1).says(
-        "AND|OR|XOR|NOT destination key [key ...]",
+        "AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE destination key [key ...]",
         "stores a bitwise combination of values; returns its length",
     ),
     read("bitpos", -3, position)
@@ -99,29 +99,22 @@ fn position(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn combine(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
-    let name = ["and", "or", "xor", "not"].into_iter().find(|name| arguments.is(1, name));
-    let name = name.ok_or_else(syntax_error)?;
+    let names = ["and", "or", "xor", "not", "diff", "diff1", "andor", "one"];
+    let name = names.into_iter().find(|name| arguments.is(1, name)).ok_or_else(syntax_error)?;
     if name == "not" && arguments.len() != 4 {
         return Err(error("BITOP NOT must be called with a single source key."));
+    }
+    if matches!(name, "diff" | "diff1" | "andor") && arguments.len() < 5 {
+        let name = name.to_ascii_uppercase();
+        return Err(error(&format!("BITOP {name} must be called with at least two source keys.")));
     }
     let (destination, mut sources) = (arguments.key(2)?, Vec::new());
     for key in arguments.keys_from(3)? {
         sources.push(keyspace.string(&key)?.unwrap_or_default());
     }
     let length = sources.iter().map(Bytes::len).max().unwrap_or(0);
-    let mut result = vec![if matches!(name, "and" | "not") { u8::MAX } else { 0 }; length];
-    for source in &sources {
-        keyspace.meter().spend_on(source.len())?;
-        if name == "and" {
-            result.truncate(source.len());
-        }
-        let pairs = result.iter_mut().zip(&source[..]);
-        match name {
-            "and" => pairs.for_each(|(byte, other)| *byte &= other),
-            "or" => pairs.for_each(|(byte, other)| *byte |= other),
-            _ => pairs.for_each(|(byte, other)| *byte ^= other),
-        }
-    }
+    keyspace.meter().spend_on(sources.iter().map(Bytes::len).sum())?;
+    let mut result = combined(name, &sources, length);
     result.resize(length, 0);
     if length == 0 {
         keyspace.take(&destination);
@@ -129,6 +122,54 @@ fn combine(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
         keyspace.set_string(&destination, result.into(), 0)?;
     }
     Ok(Value::count(length))
+}
+
+/// The result of an operation of BITOP, of `length` bytes at most. The rest would be zeros.
+fn combined(name: &str, sources: &[Bytes], length: usize) -> Vec<u8> {
+    if name == "one" {
+        return set_once(sources, length);
+    }
+    let mut result = vec![if matches!(name, "and" | "not") { u8::MAX } else { 0 }; length];
+    // These compare the first source with the union of the others.
+    let (first, others) = sources.split_at(matches!(name, "diff" | "diff1" | "andor").into());
+    for source in others {
+        match name {
+            "and" => and(&mut result, source),
+            "xor" | "not" => zip_with(&mut result, source, |byte, other| byte ^ other),
+            _ => zip_with(&mut result, source, |byte, other| byte | other),
+        }
+    }
+    match (name, first) {
+        ("diff", [first]) => {
+            result.truncate(first.len());
+            zip_with(&mut result, first, |others, first| first & !others);
+        }
+        ("diff1", [first]) => zip_with(&mut result, first, |others, first| others & !first),
+        (_, [first]) => and(&mut result, first),
+        _ => {}
+    }
+    result
+}
+
+/// The bits that exactly one source has.
+fn set_once(sources: &[Bytes], length: usize) -> Vec<u8> {
+    let (mut once, mut ever) = (vec![0; length], vec![0_u8; length]);
+    for source in sources {
+        for ((once, ever), byte) in once.iter_mut().zip(&mut ever).zip(&source[..]) {
+            *once = *once & !byte | byte & !*ever;
+            *ever |= byte;
+        }
+    }
+    once
+}
+
+fn and(result: &mut Vec<u8>, source: &[u8]) {
+    result.truncate(source.len());
+    zip_with(result, source, |byte, other| byte & other);
+}
+
+fn zip_with(result: &mut [u8], source: &[u8], operation: impl Fn(u8, u8) -> u8) {
+    result.iter_mut().zip(source).for_each(|(byte, &other)| *byte = operation(*byte, other));
 }
 
 /// Changes a value, which is first padded with zeros to have at least `bits` bits. It is stored

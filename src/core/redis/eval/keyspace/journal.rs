@@ -25,7 +25,7 @@ pub(in crate::redis::eval) struct Journal {
     pub(super) names: Option<EventNames>,
 }
 
-/// The events that one command has for one key, besides the generic ones.
+/// The events that one command has for one key, besides `del` and `expire`.
 pub(in crate::redis::eval) type EventNames = [Option<&'static str>; 2];
 
 /// How a key was changed. A later variant includes the earlier ones.
@@ -88,7 +88,7 @@ impl Journal {
         after: State,
     ) {
         // HSETEX with a time in the past makes a hash that is gone at once.
-        let passing = self.names.map(|_| (Kind::Hash, 0));
+        let passing = (command == "hsetex").then_some((Kind::Hash, 0));
         let Some((kind, expiry_ms)) = after.or(before).or(passing) else { return };
         let generic = match (command, after, edit) {
             ("rename" | "renamenx", None, _) => Some("rename_from"),
@@ -107,8 +107,11 @@ impl Journal {
         }
         let names = self.names.or_else(|| names_by_arguments(command, arguments?, key));
         let names = names.unwrap_or_else(|| [name_of(command, kind), None]);
-        let typed = names.into_iter().flatten().map(|name| KeyEvent::of_kind(key, kind, name));
-        self.events.extend(typed);
+        let event = |name| match name {
+            "persist" => KeyEvent::generic(key, name),
+            _ => KeyEvent::of_kind(key, kind, name),
+        };
+        self.events.extend(names.into_iter().flatten().map(event));
         if after.is_none() {
             self.events.push(KeyEvent::generic(key, "del"));
         } else if expiry_ms != 0 && (self.sets_expiry || before.is_none_or(|it| it.1 != expiry_ms))
@@ -121,9 +124,8 @@ impl Journal {
 /// The event of a command that changes a value. Most are named after their command.
 fn name_of(command: &'static str, kind: Kind) -> Option<&'static str> {
     Some(match command {
-        STORE | "setex" | "psetex" | "setnx" | "getset" | "mset" | "msetnx" | "bitop" => {
-            whole_value_event(kind)
-        }
+        STORE | "setex" | "psetex" | "setnx" | "getset" | "mset" | "msetex" | "msetnx"
+        | "bitop" => whole_value_event(kind),
         "incr" | "decr" | "decrby" => "incrby",
         "bitfield" => "setbit",
         "pfmerge" => "pfadd",

@@ -232,7 +232,7 @@ impl<'k> Keyspace<'k> {
         }
     }
 
-    /// Names the events of the current command on a hash, which depend on what it has found.
+    /// Names the events of the current command, where they depend on its options or its key.
     pub(super) fn name_events(&mut self, names: EventNames) {
         if let Some(journal) = &mut self.journal {
             journal.names = Some(names);

@@ -1,6 +1,7 @@
-//! The commands that add, read and delete entries, without regard to groups.
+//! The commands that add, read and delete entries.
 
 use super::ids::{self, NewId};
+use super::references::References;
 use super::stream::{Order, Stream, open};
 use super::{count_at, unsigned_at};
 use crate::api::Fault;
@@ -21,6 +22,7 @@ struct Options {
     /// 0 = none.
     limit: Option<u64>,
     needs_stream: bool,
+    references: Option<References>,
     /// The id of XADD, and the index of its first field.
     entry: Option<(NewId, usize)>,
 }
@@ -98,15 +100,9 @@ pub(super) fn delete(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> O
         if !stream.exists() {
             return Ok(Value::count(0));
         }
-        let (mut metadata, mut deleted) = (stream.metadata()?, 0);
+        let mut deleted = 0;
         for id in ids::all_from(arguments, 2)? {
-            if stream.remove(id)? {
-                metadata.max_deleted_id = metadata.max_deleted_id.max(id);
-                deleted += 1;
-            }
-        }
-        if deleted > 0 {
-            stream.set_metadata(metadata)?;
+            deleted += usize::from(stream.delete(id)?);
         }
         Ok(Value::count(deleted))
     })
@@ -165,10 +161,18 @@ impl Options {
                 index += 1;
                 let text = "The LIMIT argument must be >= 0.";
                 options.limit = Some(unsigned_at(arguments, index, text)?);
+            } else if options.references.is_none()
+                && let Some(references) = References::at(arguments, index)
+            {
+                options.references = Some(references);
             } else if !is_add {
                 return Err(syntax_error());
             } else if arguments.is(index, "nomkstream") {
                 options.needs_stream = true;
+            } else if arguments.is(index, "idmp") || arguments.is(index, "idmpauto") {
+                return Err(error(
+                    "XADD with IDMP or IDMPAUTO is not supported: KV.ID makes a retry idempotent",
+                ));
             } else {
                 options.entry = Some((NewId::parse(arguments.at(index))?, index + 1));
             }
@@ -215,17 +219,46 @@ impl Options {
             Some(Threshold::Length(length)) => stream.len().saturating_sub(size(length)),
             Some(Threshold::Id(id)) => stream.rank(id)?,
         };
-        if self.is_approximate {
-            let limit = self.limit.unwrap_or(TRIM_LIMIT);
-            if limit > 0 {
-                count = count.min(size(limit));
-            }
-            // The last step of a stream may be short.
-            if count < stream.len() {
-                count -= count % TRIM_STEP;
+        if self.is_approximate
+            && let limit @ 1.. = self.limit.unwrap_or(TRIM_LIMIT)
+        {
+            count = count.min(size(limit));
+        }
+        if let Some(references) = self.references.filter(|&it| it != References::Keep) {
+            return self.trim_each(stream, references, count);
+        }
+        // The last step of a stream may be short.
+        if self.is_approximate && count < stream.len() {
+            count -= count % TRIM_STEP;
+        }
+        stream.trim(0..count)?;
+        Ok(count)
+    }
+
+    /// Deletes up to `count` of the oldest entries that the groups let go, and returns their
+    /// number.
+    fn trim_each(
+        &self,
+        stream: &mut Stream<'_, '_>,
+        references: References,
+        count: usize,
+    ) -> Result<usize, Fault> {
+        let groups = references.groups(stream)?;
+        let read_by_all = groups.iter().map(|group| group.last_delivered_id).min();
+        let last = read_by_all.filter(|_| references == References::Respect).unwrap_or(Id::MAX);
+        let is_old =
+            |id| id <= last && !matches!(self.threshold, Some(Threshold::Id(it)) if it <= id);
+        let (mut kept, mut removed) = (0, 0);
+        while removed < count
+            && let Some(id) = stream.id_at(kept)?.filter(|&id| is_old(id))
+        {
+            if references.release(stream, &groups, id)? {
+                stream.trim(kept..kept + 1)?;
+                removed += 1;
+            } else {
+                kept += 1;
             }
         }
-        stream.remove_oldest(count)?;
-        Ok(count)
+        Ok(removed)
     }
 }

@@ -11,6 +11,9 @@
 //!   creates its consumer, or renews a `seen-time` that is 10 seconds old.
 //! * A consumer's `inactive` and `active-time` equal its `idle` and `seen-time`.
 //! * `BLOCK` in a script or `MULTI` does not wait.
+//! * `XREADGROUP` with `CLAIM` looks at all pending entries of its group. While it blocks, it looks
+//!   again every three seconds.
+//! * `XADD` has no `IDMP` or `IDMPAUTO`; a request id (`KV.ID`) makes its retries idempotent.
 //! * `radix-tree-keys` and `radix-tree-nodes` are derived from the length; there is no such tree.
 
 mod claims;
@@ -21,6 +24,7 @@ mod info;
 mod pending;
 mod progress;
 pub(crate) mod reads;
+mod references;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -35,9 +39,13 @@ const SHOWN_BYTES_MAX: usize = 128;
 pub(in crate::redis) const COMMANDS: &[Command] = &[
     removal("xack", -4, pending::acknowledge)
         .says("key group id [id ...]", "acknowledges entries; returns how many were pending"),
+    removal("xackdel", -6, references::delete).says(
+        "key group [KEEPREF|DELREF|ACKED] IDS numids id [id ...]",
+        "acknowledges entries and deletes them",
+    ),
     write("xadd", -5, entries::add).says(
-        "key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value \
-         [field value ...]",
+        "key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [MAXLEN|MINID [=|~] threshold [LIMIT count]] \
+         *|id field value [field value ...]",
         "appends an entry; returns its id",
     ),
     write("xautoclaim", -6, claims::claim_idle).says(
@@ -51,6 +59,10 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     ),
     removal("xdel", -3, entries::delete)
         .says("key id [id ...]", "deletes entries; returns how many existed"),
+    removal("xdelex", -5, references::delete).says(
+        "key [KEEPREF|DELREF|ACKED] IDS numids id [id ...]",
+        "like XDEL, with regard to the groups that have the entries pending",
+    ),
     XGROUP,
     XINFO,
     read("xlen", 2, entries::length).says("key", "returns the number of entries"),
@@ -65,7 +77,8 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         "returns the entries after an id, from each stream",
     ),
     blocking(write("xreadgroup", -7, reads::read)).says(
-        "GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]",
+        "GROUP group consumer [COUNT count] [BLOCK ms] [CLAIM min-idle-time] [NOACK] \
+         STREAMS key [key ...] id [id ...]",
         "delivers new entries to a consumer, or its pending entries again",
     ),
     read("xrevrange", -4, |keyspace, it| entries::range(keyspace, it, stream::Order::Descending))
@@ -75,7 +88,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         "sets the last id and the counters of a stream",
     ),
     removal("xtrim", -4, entries::trim).says(
-        "key MAXLEN|MINID [=|~] threshold [LIMIT count]",
+        "key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]",
         "deletes the oldest entries; returns how many",
     ),
 ];

@@ -5,10 +5,11 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::stream::{Order, Stream, open};
-use super::{count_at, ids, quoted};
+use super::{count_at, ids, number, quoted};
 use crate::api::Fault;
 use crate::api::collection::stream::{Group, Id, Pending};
 use crate::hash::Key;
+use crate::ordering::OrderBy;
 use crate::redis::eval::{Keyspace, Outcome};
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
@@ -29,6 +30,8 @@ pub(crate) struct ReadRequest {
     group_at: Option<usize>,
     count: usize,
     needs_acknowledgement: bool,
+    /// `CLAIM`: entries that have been pending so long come before the new ones.
+    claim_idle_ms: Option<u64>,
 }
 
 impl ReadRequest {
@@ -41,7 +44,7 @@ impl ReadRequest {
             let text = "option is only supported by XREADGROUP. You called XREAD instead.";
             if is_grouped { Ok(()) } else { Err(error(&format!("The {option} {text}"))) }
         };
-        let mut index = 1;
+        let (mut claim_idle_ms, mut index) = (None, 1);
         loop {
             let is = |option, values| arguments.is(index, option) && index + values < end;
             if is("streams", 1) {
@@ -56,6 +59,10 @@ impl ReadRequest {
                 only_grouped("GROUP")?;
                 group_at = Some(index + 1);
                 index += 3;
+            } else if is("claim", 1) {
+                only_grouped("CLAIM")?;
+                claim_idle_ms = Some(idle_ms(arguments, index + 1)?);
+                index += 2;
             } else if is("noack", 0) {
                 only_grouped("NOACK")?;
                 needs_acknowledgement = false;
@@ -76,7 +83,7 @@ impl ReadRequest {
         }
         let (middle, count) = (first.midpoint(end), if count == 0 { usize::MAX } else { count });
         let (keys, ids) = (first..middle, middle..end);
-        Ok(Self { block_ms, keys, ids, group_at, count, needs_acknowledgement })
+        Ok(Self { block_ms, keys, ids, group_at, count, needs_acknowledgement, claim_idle_ms })
     }
 
     /// Checks one key and its id, and returns the id after which to read. [`Id::MAX`] stands for
@@ -126,13 +133,20 @@ impl ReadRequest {
         after: Id,
     ) -> Result<Option<Vec<Value>>, Fault> {
         let Some(group_at) = self.group_at else {
-            let entries = self.entries_after(stream, after)?;
+            let entries = entries_after(stream, after, self.count)?;
             return Ok(Some(stream.replies(&entries)?).filter(|it| !it.is_empty()));
         };
         let Some(mut group) = stream.group(arguments.bytes(group_at))? else { return Ok(None) };
         let consumer = arguments.bytes(group_at + 1);
         let replies = if after == Id::MAX {
-            self.deliver(stream, &mut group, &consumer)?
+            let mut replies = self.claim(stream, &group, &consumer)?;
+            replies.extend(self.deliver(
+                stream,
+                &mut group,
+                &consumer,
+                self.count - replies.len(),
+            )?);
+            replies
         } else {
             self.deliver_again(stream, &group, &consumer, after)?
         };
@@ -147,13 +161,30 @@ impl ReadRequest {
         Ok(Some(replies))
     }
 
-    fn entries_after(
+    /// Gives a consumer the pending entries that have been idle longest, if `CLAIM` asks for that.
+    fn claim(
         &self,
         stream: &mut Stream<'_, '_>,
-        id: Id,
-    ) -> Result<Vec<(Id, Bytes)>, Fault> {
-        let Some(start) = id.next() else { return Ok(Vec::new()) };
-        stream.entries(start..=Id::MAX, self.count, Order::Ascending)
+        group: &Group,
+        consumer: &Bytes,
+    ) -> Result<Vec<Value>, Fault> {
+        let Some(idle_ms) = self.claim_idle_ms else { return Ok(Vec::new()) };
+        let mut idle = stream.all_pending(group)?;
+        idle.retain(|pending| stream.is_idle(pending, idle_ms));
+        idle.order_by_key(|pending| (pending.delivered_ms, pending.id));
+        let (mut replies, now_ms) = (Vec::new(), stream.now_ms);
+        for Pending { id, delivered_ms, deliveries, .. } in idle {
+            if replies.len() == self.count {
+                break;
+            }
+            let Some(value) = stream.get(id)? else { continue };
+            let history = [now_ms.saturating_sub(delivered_ms), deliveries];
+            replies.push(with_history(stream.reply(id, &value)?, history));
+            let (consumer, deliveries) = (consumer.clone(), deliveries.saturating_add(1));
+            stream
+                .set_pending(group, &Pending { id, consumer, delivered_ms: now_ms, deliveries })?;
+        }
+        Ok(replies)
     }
 
     /// Gives a consumer entries that its group has not had yet.
@@ -162,8 +193,9 @@ impl ReadRequest {
         stream: &mut Stream<'_, '_>,
         group: &mut Group,
         consumer: &Bytes,
+        count: usize,
     ) -> Result<Vec<Value>, Fault> {
-        let entries = self.entries_after(stream, group.last_delivered_id)?;
+        let entries = entries_after(stream, group.last_delivered_id, count)?;
         if entries.is_empty() {
             return Ok(Vec::new());
         }
@@ -177,7 +209,11 @@ impl ReadRequest {
             }
         }
         stream.set_group(group)?;
-        stream.replies(&entries)
+        let replies = stream.replies(&entries)?;
+        if self.claim_idle_ms.is_none() {
+            return Ok(replies);
+        }
+        Ok(replies.into_iter().map(|entry| with_history(entry, [0, 0])).collect())
     }
 
     /// Gives a consumer its own pending entries. One that was deleted has null for its fields.
@@ -205,6 +241,23 @@ impl ReadRequest {
     }
 }
 
+fn entries_after(
+    stream: &mut Stream<'_, '_>,
+    id: Id,
+    count: usize,
+) -> Result<Vec<(Id, Bytes)>, Fault> {
+    let Some(start) = id.next() else { return Ok(Vec::new()) };
+    stream.entries(start..=Id::MAX, count, Order::Ascending)
+}
+
+/// Adds to the reply for an entry how long it was idle, and how often it was delivered before.
+fn with_history(mut entry: Value, history: [u64; 2]) -> Value {
+    if let Value::Array(parts) = &mut entry {
+        parts.extend(history.map(number));
+    }
+    entry
+}
+
 /// The id that `$` stands for: the last one of a stream, or 0-0 if the key is absent.
 pub(crate) fn last_id(keyspace: &mut Keyspace<'_>, key: &Key) -> Result<String, Refusal> {
     open(keyspace, key, |stream| Ok(stream.metadata()?.last_id.to_string()))
@@ -230,6 +283,12 @@ pub(super) fn read(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Out
         streams.extend(entries.map(|entries| (Value::Bulk(key.bytes), Value::Array(entries))));
     }
     Ok(if streams.is_empty() { Value::NullArray } else { Value::NestedMap(streams) })
+}
+
+fn idle_ms(arguments: Arguments<'_>, index: usize) -> Result<u64, Refusal> {
+    let idle: Option<i64> = arguments.number(index);
+    let idle = idle.ok_or_else(|| error("min-idle-time is not an integer or out of range"))?;
+    u64::try_from(idle).ok().ok_or_else(|| error("min-idle-time must be a positive integer"))
 }
 
 fn timeout_ms(arguments: Arguments<'_>, index: usize) -> Result<u64, Refusal> {

@@ -129,13 +129,19 @@ impl Stream<'_, '_> {
     }
 
     /// Deletes an entry, and returns whether it existed.
-    pub(super) fn remove(&mut self, id: Id) -> Result<bool, Fault> {
-        Ok(self.cursor.remove(ENTRIES, &id.key(&[]))?.is_some())
+    pub(super) fn delete(&mut self, id: Id) -> Result<bool, Fault> {
+        let existed = self.cursor.remove(ENTRIES, &id.key(&[]))?.is_some();
+        if existed {
+            let old = self.metadata()?;
+            self.set_metadata(Metadata { max_deleted_id: old.max_deleted_id.max(id), ..old })?;
+        }
+        Ok(existed)
     }
 
-    pub(super) fn remove_oldest(&mut self, count: usize) -> Result<(), Fault> {
-        self.is_trimmed |= count > 0;
-        self.cursor.remove_range(ENTRIES, 0..count)
+    /// Removes the entries with these ranks, which does not count as deleting them.
+    pub(super) fn trim(&mut self, ranks: Range<usize>) -> Result<(), Fault> {
+        self.is_trimmed |= !ranks.is_empty();
+        self.cursor.remove_range(ENTRIES, ranks)
     }
 
     pub(super) fn group_count(&self) -> usize {
@@ -222,6 +228,11 @@ impl Stream<'_, '_> {
     pub(super) fn pending(&mut self, group: &Group, id: Id) -> Result<Option<Pending>, Fault> {
         let key = id.key(&group.prefix(None));
         Ok(self.cursor.get(PENDING, &key)?.map(|value| Pending::decode(&(key, value))))
+    }
+
+    pub(super) fn all_pending(&mut self, group: &Group) -> Result<Vec<Pending>, Fault> {
+        let ranks = self.ranks(PENDING, group.prefix(None))?;
+        Ok(self.cursor.range(PENDING, ranks)?.iter().map(Pending::decode).collect())
     }
 
     /// Takes the first pending entry of a group or consumer at or after `from`, and moves `from`

@@ -64,12 +64,17 @@ pub(super) fn reply_for_retries(command: &Command, reply: &Reply) -> Option<Repl
 
 /// Whether a command looks at the stored values, and not only at their versions.
 pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
+    let compares = |it: &Condition| matches!(it, Condition::Value(_) | Condition::OtherValue(_));
+    // A hash whose fields all have TTLs has that of its key in its value.
+    let keeps = |expiry: &Expiry| *expiry == Expiry::Kept;
     match command {
-        Command::Set { condition, .. }
-        | Command::SetCollection { condition, .. }
-        | Command::Delete { condition, .. } => previous || matches!(condition, Condition::Value(_)),
-        Command::SetMany { .. }
-        | Command::DeleteMany { .. }
+        Command::Set { condition, expiry, .. }
+        | Command::SetCollection { condition, expiry, .. } => {
+            previous || compares(condition) || keeps(expiry)
+        }
+        Command::Delete { condition, .. } => previous || compares(condition),
+        Command::SetMany { items } => items.iter().any(|item| keeps(&item.expiry)),
+        Command::DeleteMany { .. }
         | Command::Broadcast(_)
         | Command::Flush(_)
         | Command::Changes(_) => false,

@@ -102,7 +102,9 @@ impl Leader {
         if !is_free {
             return None;
         }
-        let needs_values = !commands::is_blind(waiter.job.task.command()?, waiter.job.previous);
+        let (command, previous) = (waiter.job.task.command()?, waiter.job.previous);
+        let needs_values =
+            !commands::is_blind(command, previous) || commands::needs_values(command, previous);
         for (index, key) in waiter.job.task.keys().enumerate() {
             let Fetch::Found(object) = (index < KEYS_MAX).then(|| env.fetch(key, needs_values))?
             else {

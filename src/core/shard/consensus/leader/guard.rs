@@ -33,7 +33,7 @@ use crate::shard::consensus::log::Replica;
 use crate::shard::protocol::consensus::{Body, GuardId, Job, KeyBasis, LogEntry, Task};
 
 /// The Redis commands that delete their key if they give it an expiry in the past.
-const EXPIRING: [&str; 13] = [
+const EXPIRING: [&str; 15] = [
     "set",
     "getex",
     "restore",
@@ -47,6 +47,8 @@ const EXPIRING: [&str; 13] = [
     "hpexpire",
     "hexpireat",
     "hpexpireat",
+    "msetex",
+    "increx",
 ];
 
 /// Whether a task is a command on several keys, of which plain writes can reach some.
