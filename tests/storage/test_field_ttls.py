@@ -94,12 +94,13 @@ class OneNode(Case):
         with node.connect() as reader:
             for names in [MANY[-1:], MANY]:
                 # Each read has a key of its own, so that it is the first to find the fields due.
-                keys = [f"{len(names)}:{number}" for number in range(len(reads) + 2)]
+                keys = [f"{len(names)}:{number}" for number in range(len(reads) + 3)]
                 for key in keys:
                     self.client.call("HSET", key, "name", "Ada")
                     fill(self.client, key, names)
                 expire(self.client, dict.fromkeys(keys, names))
                 self.assertEqual(node.ask("GET", key=keys[-1])["value"], '{"name":"Ada"}')
+                self.assertEqual(node.get(f"/v1/kv/default/{keys[-3]}").json, {"name": "Ada"})
                 for key, (words, expected) in zip(keys, reads):
                     found = reader.call(*(key if word == "@" else word for word in words))
                     self.assertEqual(found, expected, (key, words))
@@ -177,6 +178,21 @@ class OneNode(Case):
             self.assertAlmostEqual(found["large:all"][1].pop(), LATER_MS + 2, delta=10_000)
             found["large:all"][1].append(LATER_MS + 2)
             self.assertTrue(found == expected, name)
+
+    def test_an_increment_of_a_continuous_backup_has_the_changed_ttls(self):
+        node, directory = self.nodes[-1], self.folder / "points"
+        fill_lasting(self.client)
+        fill(self.client, "plain", MANY)
+        node.cli("backup", "follow", directory, "--once")
+        self.client.call("HPERSIST", "large:all", *fields(MANY[7]))
+        self.client.call("HPERSIST", "large:some", *fields(max(MANY)))
+        self.client.call("HPEXPIREAT", "plain", LATER_MS + 3, *fields(MANY[8]))
+        expire(self.client, {"small:some": MANY[:1], "plain": MANY[1_000:]})
+        node.cli("backup", "follow", directory, "--once")
+        expected = contents(self.client)
+        self.client.call("FLUSHALL")
+        node.cli("backup", "restore", directory, "--yes")
+        self.assertTrue(contents(self.client) == expected)
 
 
 class ThreeNodes(OneNode):
