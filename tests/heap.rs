@@ -3,8 +3,6 @@
 //!
 //! `PEERAGE_FAMILY` selects one family. This is a single test, because the allocator counts for the
 //! whole process. All families take minutes, so they run from the medium size on.
-//!
-//! The family "large results" still fails: a `GETDEL` of a large value leaves uncharged memory.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 

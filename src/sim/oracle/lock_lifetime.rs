@@ -8,8 +8,8 @@
 //! A log may be slow to serve although it has such a majority: beside lost messages, a ring change
 //! or a fault that the nodes cannot see. The time that V2 allows for that is then added. So it is
 //! while the replica catches up with the log, because its lock stands in for the missing values,
-//! and while a majority of either log needs a replica that must catch up before it can vote. A
-//! replica that catches up also gets the time of tiny comparison ranges and a low rate limit.
+//! and while a majority of either log needs a replica that must catch up before it can vote. No
+//! catch-up is timed while the ranges or the repair rate are tiny (`world/faults/repair_speed.rs`).
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -94,12 +94,8 @@ impl LockLifetimes {
             else {
                 continue;
             };
-            let is_timed = |orphan: &Orphan| {
-                env.options.has_real_repair_speed()
-                    || position(hosts, place, partition) >= orphan.goal
-            };
             let is_current = |orphan: &Orphan| orphan.servable_us >= truth.health.topology_since_us;
-            let timed = known.get(&holding).copied().filter(is_current).filter(is_timed);
+            let timed = known.get(&holding).copied().filter(is_current);
             let mut orphan = timed.unwrap_or_else(|| {
                 env.books.judge("SP7 a lock without an owner was timed");
                 let end =
@@ -116,11 +112,15 @@ impl LockLifetimes {
             let lacks_voters = [(partition, orphan.goal), (intent.home, orphan.home_goal)]
                 .into_iter()
                 .any(|log| lacks_voters(&truth.health.topology, hosts, layout, place, log));
+            let is_behind = position(hosts, place, partition) < orphan.goal;
+            if (is_behind || lacks_voters) && !env.options.has_real_repair_speed() {
+                continue;
+            }
             let hindrances = [
                 (is_lossy, "lost messages"),
                 (has_unseen_fault, "a fault that the nodes cannot see"),
                 (layout.is_changing(), "a ring change"),
-                (position(hosts, place, partition) < orphan.goal, "catching up"),
+                (is_behind, "catching up"),
                 (lacks_voters, "a voter that is catching up"),
             ];
             if let Some((_, name)) = hindrances.into_iter().find(|(applies, _)| *applies) {
