@@ -13,7 +13,7 @@
 //! requests are waiting, the server runs them before it reads more sockets, while they are still in
 //! the CPU cache.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -31,8 +31,8 @@ use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use crate::search::Job;
 use crate::shard::{
     Batch, Counters, Declined, Direct, Divergence, HeldDecisions, HintsHeld, Input, Late,
-    MemoryBudget, Message, Output, Record, Seq, Shard, ShardCheck, ShardStatus, SiteLags, Table,
-    Ticket,
+    MemoryBudget, Message, Output, Record, Resource, Seq, Shard, ShardCheck, ShardStatus, SiteLags,
+    Table, Ticket,
 };
 use crate::store::{
     DiskDone, DiskError, Holdings, OtherShards, ReadId, ReadRequest, Store, StoreCheck, WalBatch,
@@ -302,7 +302,7 @@ impl Worker {
     }
 
     /// Tells the shard which members report a full disk or full memory.
-    pub fn set_full_members(&mut self, nodes: BTreeSet<NodeId>) {
+    pub fn set_full_members(&mut self, nodes: BTreeMap<NodeId, Resource>) {
         self.shard.set_full_members(nodes);
     }
 

@@ -14,7 +14,7 @@ use peerage_core::limits::{
     DISK_SLOW_MS, DISK_STALLED_MS, MEMORY_WARNING_PERCENT, SHARD_STUCK_MS, SWEEP_MS,
     WRITE_TIMEOUT_MS,
 };
-use peerage_core::shard::{ShardId, ShardStatus};
+use peerage_core::shard::{Resource, ShardId, ShardStatus};
 use peerage_core::time::Mono;
 use peerage_core::wire::{Condition, Conditions, peer};
 use tokio::time::{Duration, sleep};
@@ -153,7 +153,7 @@ pub(super) fn publish_flushes(shared: &Shared, shard: ShardId, status: &ShardSta
 
 /// Reviews the node's health a few times a second, forever.
 pub(super) async fn watch(shared: Arc<Shared>) {
-    let (mut told, mut told_full) = (BTreeSet::new(), BTreeSet::new());
+    let (mut told, mut told_full) = (BTreeSet::new(), BTreeMap::new());
     loop {
         review(&shared);
         shared.stats.gauges.expire_protocol_mismatches(shared.clock.mono());
@@ -226,8 +226,8 @@ fn current_conditions(shared: &Shared) -> Conditions {
 }
 
 /// Sends the node's conditions over each link that has not carried them, and collects the peers'.
-/// Returns the members that are sick, and those that are full.
-fn exchange(shared: &Shared) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
+/// Returns the members that are sick, and what those that are full lack.
+fn exchange(shared: &Shared) -> (BTreeSet<NodeId>, BTreeMap<NodeId, Resource>) {
     let own = shared.stats.gauges.conditions();
     let has_layout = shared.view.borrow().layout.is_some();
     let reported: BTreeMap<_, _> = shared.peers.change(|peers| {
@@ -242,8 +242,11 @@ fn exchange(shared: &Shared) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
         let all = links.map(|link| (link.node, Conditions(link.conditions_received.load(Relaxed))));
         all.filter(|(_, conditions)| conditions.0 != 0).collect()
     });
-    let is_full = |it: &Conditions| it.has(Condition::DiskFull) || it.has(Condition::OutOfMemory);
-    let full = reported.iter().filter(|it| is_full(it.1)).map(|it| *it.0).collect();
+    let lack = |it: &Conditions| {
+        let memory = it.has(Condition::OutOfMemory).then_some(Resource::Memory);
+        it.has(Condition::DiskFull).then_some(Resource::Disk).or(memory)
+    };
+    let full = reported.iter().filter_map(|(&node, it)| Some((node, lack(it)?))).collect();
     let all = reported.clone().into_iter().chain([(shared.view.borrow().me, own)]);
     shared.stats.gauges.set_member_conditions(reported);
     (all.filter(|it| it.1.is_sick()).map(|it| it.0).collect(), full)

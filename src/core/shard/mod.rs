@@ -37,11 +37,11 @@ pub use features::changes::{FeedBarrier, resetting_cursor, summarize_cursor};
 pub(crate) use features::forecast::{Forecast, Shortage};
 pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;
-pub use protocol::consensus::Envelope;
 pub(crate) use protocol::consensus::{
     Abridged, Append, Ballot, Basis, Body, Done, EntryId, FollowerProgress, Head, Job, KeyBasis,
-    KeyRead, LogEntry, Phase, Resource, RetryName, Task, VoterStatus, Window,
+    KeyRead, LogEntry, Phase, RetryName, Task, VoterStatus, Window,
 };
+pub use protocol::consensus::{Envelope, Resource};
 pub use protocol::content_check::ContentMessage;
 pub use protocol::ledger::Ledger;
 pub use protocol::listing::ListingMessage;

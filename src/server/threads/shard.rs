@@ -21,7 +21,9 @@ use peerage_core::cluster::{RefusedRequests, RoundTrips, View};
 use peerage_core::hash::PartitionId;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
 use peerage_core::redis::pubsub::Publishing;
-use peerage_core::shard::{Direct, Divergence, HintsHeld, Input, Message, ShardId, Ticket};
+use peerage_core::shard::{
+    Direct, Divergence, HintsHeld, Input, Message, Resource, ShardId, Ticket,
+};
 use peerage_core::store::{DiskDone, OtherShards, ReadId, ReadRequest, WalNotification};
 use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
 use peerage_core::turn::{Turn, Worker, WorkerLimits};
@@ -82,7 +84,7 @@ pub(crate) enum Mail {
     /// See [`Input::Sick`].
     Sick(BTreeSet<NodeId>),
     /// The members whose disk or memory is full.
-    Full(BTreeSet<NodeId>),
+    Full(BTreeMap<NodeId, Resource>),
     /// The node has formed its cluster by mistake.
     Refuse(RefusedRequests),
     /// The settings were reloaded.

@@ -66,7 +66,7 @@ impl Context<'_> {
 
     /// Whether a member, which may be this node, is known to have no room for new values.
     pub(crate) fn is_full(&self, node: NodeId) -> bool {
-        self.view.full.contains(&node) || self.view.is_me(node) && !self.may(Duty::StoreValues)
+        self.view.full.contains_key(&node) || self.view.is_me(node) && !self.may(Duty::StoreValues)
     }
 
     /// The condition of the node that forbids `duty`, if any.
@@ -211,7 +211,7 @@ impl Context<'_> {
         let is_able = |node| {
             !view.is_me(node)
                 && view.reaches(node)
-                && !view.full.contains(&node)
+                && !view.full.contains_key(&node)
                 && !view.sick.contains(&node)
         };
         [view.replicas(id)].into_iter().chain(view.joint_replicas(id)).any(|set| {
@@ -247,7 +247,7 @@ mod tests {
             let (view, mut out) = (Arc::new(world.view(0)), Output::default());
             let unit = &mut world.nodes[0].units[0];
             unit.shard.shared.view.replace(&view);
-            unit.shard.set_full_members([node_id(full)].into());
+            unit.shard.set_full_members([(node_id(full), crate::shard::Resource::Disk)].into());
             let mut cx = unit.shard.shared.context(world.now, &mut unit.table, &mut out);
             assert_eq!(cx.draws_on_reserve(PartitionId(0), &[], Cause::Sync), draws, "{target:?}");
         }

@@ -12,7 +12,7 @@ use crate::causality::{Dot, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::BATCH_KEYS_MAX;
 use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
-use crate::shard::protocol::consensus::{Body, Envelope, GuardId, LogEntry};
+use crate::shard::protocol::consensus::{Body, EmptyRound, Envelope, GuardId, LogEntry};
 use crate::shard::protocol::ledger::Ledger;
 use crate::shard::protocol::{LEDGER_BUCKET, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
 use crate::shard::replica::partition::undo::has_head;
@@ -107,6 +107,14 @@ impl Env<'_, '_> {
             owned.locks.guards.end(id);
         }
         self.cx.partitions.has_unlocked = true;
+    }
+
+    /// Unlocks and forgets the keys of a round that has written nothing. No entry may follow it.
+    pub(super) fn end_round(&mut self, round: EmptyRound) {
+        self.end_guard(round.guard);
+        if let Some(owned) = self.open_rounds() {
+            owned.close_reads((round.guard.ballot, round.index), round.serial);
+        }
     }
 
     /// The first and the last token of the partition.

@@ -11,7 +11,7 @@ mod responses;
 pub(crate) mod review;
 mod tracking;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use rand::rngs::Xoshiro256PlusPlus;
@@ -41,6 +41,7 @@ use crate::shard::consensus::{Consensus, value_bytes_min};
 use crate::shard::features::flush::UnfinishedFlushes;
 use crate::shard::features::freshness::{Reporter, Rounds};
 use crate::shard::features::{Bootstrap, Evictor, Notifier, Redis, changes, redis};
+use crate::shard::protocol::consensus::Resource;
 use crate::shard::protocol::{Counters, Input, Output, Recovered, Seq, ShardId, Ticket};
 use crate::shard::replica::{
     Account, Category, Charge, Clocks, Duty, Forwards, MemoryBudget, MemoryUse, Partition,
@@ -378,7 +379,7 @@ impl Shard {
         self.shared.view.refused = Some(requests);
     }
 
-    pub(crate) fn set_full_members(&mut self, nodes: BTreeSet<NodeId>) {
+    pub(crate) fn set_full_members(&mut self, nodes: BTreeMap<NodeId, Resource>) {
         self.shared.view.full = nodes;
     }
 

@@ -162,7 +162,7 @@ pub(crate) enum Body {
     /// this number (`consensus/leader/guard.rs`). It need not omit any value.
     Guarded(u64, Abridged),
     /// A guarded round has written nothing. There is no answer.
-    GuardEnded(GuardId),
+    GuardEnded(EmptyRound),
     /// A `Submit` of a write whose earlier attempts have taken `waited_ms`.
     Resubmit { call: CallId, left_ms: u32, waited_ms: u32, avoid: Vec<NodeId>, job: Box<Job> },
     /// A message about the owner of a lock. It concerns no log.
@@ -174,6 +174,16 @@ pub(crate) enum Body {
 pub(crate) struct GuardId {
     pub(crate) ballot: Ballot,
     pub(crate) number: u64,
+}
+
+/// A guarded round that has read a majority, and has written nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EmptyRound {
+    pub(crate) guard: GuardId,
+    /// The index that its entry would have had.
+    pub(crate) index: u64,
+    /// The first broadcast of its last read.
+    pub(crate) serial: u64,
 }
 
 /// A broadcast whose entry lacks some payloads (see `consensus/unchanged/`).
@@ -306,8 +316,10 @@ pub(crate) enum Phase {
 
 /// What a replica needs in order to store new values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Resource {
+pub enum Resource {
+    /// Space for the log.
     Disk,
+    /// Memory for keys.
     Memory,
 }
 

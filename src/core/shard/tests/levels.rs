@@ -194,7 +194,9 @@ fn a_read_at_available_finds_a_write_that_a_full_majority_has_missed() {
     world.run();
     for node in 0..3 {
         world.table(node, &key).full = node > 0;
-        world.nodes[node].units[0].shard.set_full_members([node_id(1), node_id(2)].into());
+        world.nodes[node].units[0]
+            .shard
+            .set_full_members([1, 2].map(|it| (node_id(it), crate::shard::Resource::Disk)).into());
     }
     let available = |request| Request { level: Consistency::Available, ..request };
     let reply = world.call(0, available(put(&key, "v", WriteContext::Known)));

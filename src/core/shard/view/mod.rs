@@ -9,13 +9,14 @@ mod quorum;
 mod replica_set;
 mod sites;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::api::{Fault, Merge, Mode};
 use crate::causality::NodeId;
 use crate::cluster::{Layout, Phase, RefusedRequests, View};
 use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::shard::protocol::consensus::Resource;
 use crate::shard::protocol::{Nack, describe_refusal, overloaded};
 pub(crate) use level::{Demand, announces_expiry_by_log, resolve_level};
 pub(crate) use plan::{Facts, Path, is_ordered_change, plan_at_leader};
@@ -38,7 +39,7 @@ pub(crate) struct ShardView {
     /// The members of this site that are much slower than another, possibly with this node.
     pub(crate) slow: Vec<NodeId>,
     /// The members that report a full disk or full memory.
-    pub(crate) full: BTreeSet<NodeId>,
+    pub(crate) full: BTreeMap<NodeId, Resource>,
     /// The requests to refuse, because this node has formed its cluster by mistake.
     pub(crate) refused: Option<RefusedRequests>,
 }

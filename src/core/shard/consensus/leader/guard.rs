@@ -30,7 +30,9 @@ use crate::planted::{Bug, planted};
 use crate::shard::consensus::commands::RetriedSet;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
-use crate::shard::protocol::consensus::{Body, GuardId, Job, KeyBasis, LogEntry, Task};
+use crate::shard::protocol::consensus::{
+    Body, EmptyRound, EntryId, GuardId, Job, KeyBasis, LogEntry, Task,
+};
 
 /// The Redis commands that delete their key if they give it an expiry in the past.
 const EXPIRING: [&str; 15] = [
@@ -165,15 +167,15 @@ impl Leader {
     }
 }
 
-/// Ends the guard of a round that has no entry to wait for.
+/// Ends the guard of a round that follows the entry `parent`, and has no entry to wait for.
 #[inline]
-pub(super) fn end(env: &mut Env<'_, '_>, round: &mut Round, check: &Check) {
-    let Some(id) = round.guard.take() else { return };
-    env.end_guard(id);
-    if matches!(check, Check::Majority(_)) {
-        let (view, me) = (env.cx.view, env.me);
-        for node in env.quorums.members().filter(|&node| node != me && view.reaches(node)) {
-            env.send(node, Body::GuardEnded(id));
-        }
+pub(super) fn end(env: &mut Env<'_, '_>, round: &mut Round, check: &Check, parent: EntryId) {
+    let Some(guard) = round.guard.take() else { return };
+    let Some(serial) = check.read_serial() else { return env.end_guard(guard) };
+    let empty = EmptyRound { guard, index: parent.index + 1, serial };
+    env.end_round(empty);
+    let (view, me) = (env.cx.view, env.me);
+    for node in env.quorums.members().filter(|&node| node != me && view.reaches(node)) {
+        env.send(node, Body::GuardEnded(empty));
     }
 }

@@ -262,7 +262,7 @@ impl Leader {
         let decide_alone = |entry| self.proposer.decide_alone(env, replica, head, entry, &pending);
         let is_deferred = matches!(check, Check::Deferred) && entry.is_none();
         if is_deferred || is_alone && entry.as_ref().is_none_or(decide_alone) {
-            guard::end(env, &mut round, &check);
+            guard::end(env, &mut round, &check, head.id);
             self.reply_at_once(env, pending);
             return RoundState::Idle;
         }
@@ -273,7 +273,7 @@ impl Leader {
                 self.guard_entry(env, replica, &mut round, entry, basis.as_deref());
             }
             None if pauses => {}
-            Some(_) | None => guard::end(env, &mut round, &check),
+            Some(_) | None => guard::end(env, &mut round, &check, head.id),
         }
         let parent_id = head.id;
         let mut next = basis.filter(|_| !pending.is_empty()).map_or(RoundState::Idle, |keys| {

@@ -479,7 +479,7 @@ impl Replica {
             Body::Offer(append, basis) => self.on_append(env, from, append, Some(basis)),
             Body::Abridged(abridged) => self.on_abridged(env, from, abridged, None),
             Body::Guarded(number, abridged) => self.on_abridged(env, from, abridged, Some(number)),
-            Body::GuardEnded(id) => env.end_guard(id),
+            Body::GuardEnded(round) => env.end_round(round),
             Body::NeedsValues => {
                 if let Some(leader) = leader {
                     leader.on_needs_values(from, at);

@@ -55,6 +55,19 @@ fn a_move_from_a_linearizable_bucket_loses_against_a_set_that_it_missed() {
 }
 
 #[test]
+fn no_replica_keeps_the_keys_of_a_round_that_has_written_nothing() {
+    let mut world = World::new(1, 5, 1, 5, 1, CALM);
+    world.call(0, increment());
+    world.call(0, multi(&["GET counter", "GET other"]));
+    pass(&mut world, 100);
+    for node in &mut world.nodes {
+        let (unit, mut out) = (&mut node.units[0], Output::default());
+        let cx = unit.shard.shared.context(world.now, &mut unit.table, &mut out);
+        assert!(!cx.partitions.owned(PartitionId(0)).unwrap().has_open_round(counter().token));
+    }
+}
+
+#[test]
 fn one_of_two_replicas_locks_nothing_after_a_restart_if_its_vote_is_applied() {
     let mut world = World::new(1, 2, 1, 2, 1, CALM);
     world.call(0, multi(&["INCR counter", "GET other"]));

@@ -112,6 +112,15 @@ fn a_leader_names_memory_if_that_is_what_its_peers_lack() {
 }
 
 #[test]
+fn an_idle_leader_believes_gossip_that_its_peers_are_full() {
+    let mut world = settled_world(1);
+    pass(&mut world, 3_000);
+    let full = [1, 2].map(|node| (node_id(node), crate::shard::Resource::Memory));
+    world.nodes[0].units.iter_mut().for_each(|it| it.shard.set_full_members(full.into()));
+    assert_eq!(world.call(0, increment()), Reply::Fault(Fault::OutOfMemory));
+}
+
+#[test]
 fn a_full_leader_learns_that_a_second_replica_has_room_again() {
     for seed in 0..8 {
         let mut world = settled_world(seed);

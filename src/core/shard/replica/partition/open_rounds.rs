@@ -25,10 +25,24 @@ pub(crate) struct OpenRounds(Vec<Round>);
 struct Round {
     /// The ballot and the index of its entry.
     position: (Ballot, u64),
-    /// The last dot of its entry; `None` for a read.
-    last: Option<Dot>,
+    heard: Heard,
     /// The keys to which the round may write a value.
     keys: SmallVec<[(Token, RoundId); 2]>,
+}
+
+/// What a replica has heard of a round.
+#[derive(Clone, Copy, Debug)]
+enum Heard {
+    /// Its read, with the number of that broadcast.
+    Read(u64),
+    /// Its entry, with the last dot.
+    Entry(Dot),
+}
+
+impl Round {
+    fn is_read(&self, position: (Ballot, u64), serial_max: u64) -> bool {
+        self.position == position && matches!(self.heard, Heard::Read(own) if own <= serial_max)
+    }
 }
 
 impl OpenRounds {
@@ -39,12 +53,11 @@ impl OpenRounds {
         let position = (ballot, parent + 1);
         let id = ballot.round_id(serial);
         // A second read names only some keys, but a command may pass its id on to the others.
-        let reads =
-            self.0.iter_mut().filter(|round| round.position == position && round.last.is_none());
+        let reads = self.0.iter_mut().filter(|round| round.is_read(position, u64::MAX));
         for (_, earlier) in reads.flat_map(|round| &mut round.keys) {
             *earlier = id.max(*earlier);
         }
-        self.insert(position, None, keys.iter().map(|read| (read.key.token, id)));
+        self.insert(position, Heard::Read(serial), keys.iter().map(|read| (read.key.token, id)));
     }
 
     fn on_entry(&mut self, ballot: Ballot, LogEntry { head, items, .. }: &LogEntry) {
@@ -53,7 +66,7 @@ impl OpenRounds {
                 item.object.entries.iter().find(|entry| item.dots.last() == Some(&entry.dot))?;
             Some((item.key.token, value.round()?))
         });
-        self.insert((ballot, head.id.index), Some(head.last), keys);
+        self.insert((ballot, head.id.index), Heard::Entry(head.last), keys);
     }
 
     fn of(&self, token: Token) -> impl Iterator<Item = RoundId> {
@@ -67,14 +80,21 @@ impl OpenRounds {
     fn insert(
         &mut self,
         position: (Ballot, u64),
-        last: Option<Dot>,
+        heard: Heard,
         keys: impl Iterator<Item = (Token, RoundId)>,
     ) {
-        let mut round = Round { position, last, keys: SmallVec::new() };
+        let mut round = Round { position, heard, keys: SmallVec::new() };
         for key in keys {
             round.keys.push(key);
         }
-        if round.keys.is_empty() || self.0.iter().any(|open| open.keys == round.keys) {
+        if let Some(same) = self.0.iter_mut().find(|open| open.keys == round.keys) {
+            // A read has lent its id to an earlier one, which now stands for both.
+            if let (Heard::Read(earlier), Heard::Read(serial)) = (&mut same.heard, heard) {
+                *earlier = serial.max(*earlier);
+            }
+            return;
+        }
+        if round.keys.is_empty() {
             return;
         }
         self.0.insert(self.0.partition_point(|open| open.position <= round.position), round);
@@ -98,6 +118,11 @@ impl Partition {
     /// Notes the read of the round that comes `after` this ballot and index.
     pub(crate) fn on_majority_read(&mut self, after: (Ballot, u64), serial: u64, keys: &ReadSet) {
         self.open_rounds.on_read(after, serial, keys);
+    }
+
+    /// Forgets the reads at this position up to broadcast `serial`, which have led to no entry.
+    pub(crate) fn close_reads(&mut self, position: (Ballot, u64), serial: u64) {
+        self.open_rounds.0.retain(|round| !round.is_read(position, serial));
     }
 
     pub(crate) fn on_entry(&mut self, ballot: Ballot, entry: &LogEntry) {
@@ -136,7 +161,8 @@ impl Partition {
             }
         };
         let is_open = |round: &Round| {
-            !round.last.is_some_and(has_applied) && applied() < Some(round.position)
+            !matches!(round.heard, Heard::Entry(last) if has_applied(last))
+                && applied() < Some(round.position)
         };
         self.open_rounds.0.retain(is_open);
         if !self.locks.is_empty() {

@@ -97,7 +97,10 @@ impl Term {
 
     /// Whether no replica is full or nearly so.
     fn is_room_ample(&self, env: &Env<'_, '_>) -> bool {
-        !self.is_short_of_room() && !env.is_full() && env.cx.table.headroom().is_none()
+        !self.is_short_of_room()
+            && env.cx.view.full.is_empty()
+            && !env.is_full()
+            && env.cx.table.headroom().is_none()
     }
 
     fn has_quorum_with(&self, env: &Env<'_, '_>, suffices: impl Fn(usize) -> bool) -> bool {
@@ -115,12 +118,15 @@ impl Term {
         self.full(env, node).is_some()
     }
 
-    /// A lone leader sends itself no messages, so its own last answer may be old.
+    /// Goes by a replica's answer if that is recent, and otherwise by gossip, because idle logs hear
+    /// nothing. A lone leader sends itself no messages.
     fn full(&self, env: &Env<'_, '_>, node: NodeId) -> Option<Resource> {
         if node == env.me {
             env.full()
+        } else if self.has_recent_answer(env, node) {
+            self.member(node).full
         } else {
-            self.member(node).full.filter(|_| !self.has_made_room(env, node))
+            env.cx.view.full.get(&node).copied()
         }
     }
 
@@ -128,14 +134,11 @@ impl Term {
         if node == env.me {
             return env.cx.table.headroom();
         }
-        self.member(node).headroom.filter(|_| !self.has_made_room(env, node))
+        let member = self.member(node);
+        member.headroom.filter(|_| member.full.is_none() || self.is_full(env, node))
     }
 
-    /// Whether gossip contradicts a replica's old answer that it is full. Idle logs hear nothing.
-    fn has_made_room(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
-        let member = self.member(node);
-        member.full.is_some()
-            && member.heard.is_some_and(|heard| env.now().ms_since(heard) >= FULL_ANSWER_MS)
-            && !env.cx.view.full.contains(&node)
+    fn has_recent_answer(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
+        self.member(node).heard.is_some_and(|heard| env.now().ms_since(heard) < FULL_ANSWER_MS)
     }
 }
