@@ -80,7 +80,8 @@ pub(crate) const SCRIPT_KEYS_MAX: usize = 750_000;
 pub(crate) const LARGE_SCRIPT_TIMEOUT_MS: u64 = 30_000;
 /// The further instructions that such a script gets for each key, and a `MULTI` for each command.
 pub(crate) const LARGE_SCRIPT_KEY_STEPS: u64 = 300;
-/// Memory that one run of a script may allocate, in bytes. Beyond that, nothing is applied.
+/// Memory that one run of a script may allocate, in bytes, or a quarter of the node's memory for
+/// data if that is less. Beyond that, nothing is applied.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Deepest nesting of tables in the result of a script. Beyond that, nothing is applied.
 pub(crate) const SCRIPT_RESULT_DEPTH_MAX: usize = 64;
@@ -364,9 +365,9 @@ pub const HTTP_CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
 /// Bytes of an HTTP request line and its headers: room for the longest key and context, encoded.
 /// Beyond that or 100 headers, the status is 431.
 pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of all HTTP bodies that are being received or wait to be read. They are outside the memory
-/// budget. Further requests get status 503. One body may be as long as the largest value, and that
-/// of a batch eight times as long, up to 64 MiB.
+/// Bytes of all HTTP bodies that are being received or wait to be read. They take the place of
+/// cached values. Further requests get status 503. One body may be as long as the largest value,
+/// and that of a batch eight times as long, up to 64 MiB.
 pub const HTTP_BUFFER_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 // # Shards and memory

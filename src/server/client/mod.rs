@@ -325,11 +325,14 @@ impl Client {
     /// if it is exhausted.
     pub(crate) fn set_pressure(&mut self, is_under_pressure: bool, is_full: bool) {
         self.is_memory_full = is_full;
-        let is_large = self.known_reply_bytes > PRESSURE_READ_BYTES;
+        // A request that is larger than its reply frees memory by running.
+        let is_large = is_full
+            && self.known_reply_bytes > PRESSURE_READ_BYTES
+            && self.known_reply_bytes > self.partial_bytes() + self.pipeline.throttled_bytes();
         self.memory = match (is_under_pressure, self.memory) {
             (false, _) => Memory::Ample,
             (true, Memory::Gone) => Memory::Gone,
-            (true, Memory::Ample | Memory::Short) if is_full && is_large => Memory::Gone,
+            (true, Memory::Ample | Memory::Short) if is_large => Memory::Gone,
             (true, Memory::Ample | Memory::Short) => Memory::Short,
         };
     }

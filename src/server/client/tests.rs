@@ -373,6 +373,19 @@ fn a_call_with_more_keys_than_the_memory_of_all_clients_holds_is_refused() {
 }
 
 #[test]
+fn a_large_write_that_fills_the_memory_is_not_refused_for_an_earlier_large_reply() {
+    let mut harness = Harness::new(0);
+    harness.say("GET a\r\n");
+    harness.client.on_reply(0, value(20_000));
+    harness.advance();
+    harness.receive(30_000);
+    harness.say(&format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$50000\r\n{}", "v".repeat(50_000)));
+    harness.client.set_pressure(true, true);
+    harness.say("\r\n");
+    assert_eq!((harness.asked.len(), harness.receive(999).as_str()), (2, ""));
+}
+
+#[test]
 fn a_call_that_waits_for_memory_does_not_keep_any() {
     let mut harness = Harness::new(0);
     harness.client.set_pressure(true, false);

@@ -183,8 +183,8 @@ pub enum Fault {
     DiskFull,
     /// The memory budget is used up. Delete keys, or raise `memory_bytes`.
     #[error(
-        "the memory budget is exhausted; nothing was applied; new values are refused, but reads \
-         and deletes still work"
+        "the memory budget is exhausted on a replica, which `peerage status` names; nothing was \
+         applied; new values are refused, but reads and deletes still work"
     )]
     OutOfMemory,
     /// Replicas of this key are corrupt or rebuilding. If retries fail, restore or rewrite the key.

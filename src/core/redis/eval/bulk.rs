@@ -5,7 +5,9 @@
 use crate::api::Fault;
 use crate::api::collection::Kind;
 use crate::api::transaction::Transaction;
-use crate::limits::{BATCH_BYTES_MAX, BULK_COMMANDS_MAX, LARGE_READ_BYTES};
+use crate::limits::{
+    BATCH_BYTES_MAX, BULK_COMMANDS_MAX, LARGE_READ_BYTES, SCRIPT_MEMORY_BYTES_MAX,
+};
 use crate::redis::aborted;
 use crate::redis::commands::Command;
 
@@ -16,6 +18,8 @@ const READ_COPIES: usize = 4;
 const WRITE_COPIES: usize = 6;
 /// One command may take one part in this many of the node's memory for data.
 const MEMORY_SHARE: usize = 2;
+/// A script holds what it returns or writes twice: in Lua, and outside.
+const SCRIPT_COPIES: usize = 2;
 
 /// What one run may read in bulk, and what it has read.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +69,11 @@ impl BulkBudget {
             )));
         }
         if bytes > BATCH_BYTES_MAX { self.check_memory(WRITE_COPIES * bytes) } else { Ok(()) }
+    }
+
+    /// The memory that a script may allocate, in bytes.
+    pub(crate) fn script_bytes(&self) -> usize {
+        SCRIPT_MEMORY_BYTES_MAX.min(self.memory / MEMORY_SHARE / SCRIPT_COPIES)
     }
 
     fn check_memory(&self, needed: usize) -> Result<(), Fault> {

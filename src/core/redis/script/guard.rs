@@ -150,7 +150,8 @@ impl<'a> Guard<'a> {
     /// Fails unless so many more bytes are within the limit.
     pub(super) fn check_memory(&self, bytes: usize) -> Checked {
         let total = self.machine.used_memory().saturating_add(bytes);
-        if total > SCRIPT_MEMORY_BYTES_MAX { Err(Failure::out_of_memory()) } else { Ok(()) }
+        let most = self.machine.memory_limit();
+        if total > most { Err(Failure::out_of_memory(most)) } else { Ok(()) }
     }
 
     /// The field of this name, without metamethods.
@@ -188,9 +189,10 @@ impl Failure {
         Self::Reply(format!("ERR {text}"))
     }
 
-    pub(super) fn out_of_memory() -> Self {
-        let most = SCRIPT_MEMORY_BYTES_MAX;
-        aborted(format!("the script allocated more than {most} bytes of memory")).into()
+    pub(super) fn out_of_memory(most: usize) -> Self {
+        let why =
+            if most < SCRIPT_MEMORY_BYTES_MAX { ", all that memory_bytes allows" } else { "" };
+        aborted(format!("the script allocated more than {most} bytes of memory{why}")).into()
     }
 }
 
@@ -206,7 +208,7 @@ impl From<Error> for Failure {
             Error::Syntax(message) => {
                 Self::reply(&format!("Error compiling script (new function): {message}"))
             }
-            Error::Memory => Self::out_of_memory(),
+            Error::Memory(most) => Self::out_of_memory(most),
             Error::Other(text) => {
                 let line = text.lines().next().unwrap_or_default();
                 aborted(format!("the script failed: {line}")).into()

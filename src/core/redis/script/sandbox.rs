@@ -76,6 +76,7 @@ pub(super) fn protected_call<'a>(
     call: &[Object<'a>],
 ) -> Checked<Result<Object<'a>, String>> {
     let machine = guard.machine;
+    machine.limit_memory(keyspace.budget().script_bytes());
     let dispatch = &mut |index| library::dispatch(guard, (&mut *host, &mut *keyspace), index);
     let outcome = guard.watch((machine.field(machine.registry(), "pcall"), call), dispatch);
     guard.finish()?;

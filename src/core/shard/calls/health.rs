@@ -17,6 +17,7 @@ use crate::hash::PartitionId;
 use crate::limits::{BATCHES_BYTES_MAX, LOG_DISK_STALL_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::protocol::consensus::Resource;
 use crate::shard::protocol::{ReplicaItem, Seq, bytes_of};
 use crate::shard::replica::{Condition, Duty};
 use crate::shard::view::Quorum;
@@ -67,6 +68,20 @@ impl Context<'_> {
     /// Whether a member, which may be this node, is known to have no room for new values.
     pub(crate) fn is_full(&self, node: NodeId) -> bool {
         self.view.full.contains_key(&node) || self.view.is_me(node) && !self.may(Duty::StoreValues)
+    }
+
+    /// What the peers lack, if those that report no room leave no quorum for a new value. Such a
+    /// write would stay on this replica alone, with an unknown outcome.
+    #[inline]
+    pub(crate) fn lack_of_peers(&self, quorum: Quorum<'_>) -> Option<Condition> {
+        let full = &self.view.full;
+        if full.is_empty() || quorum.is_met(|node| !full.contains_key(&node)) {
+            return None;
+        }
+        quorum.members().find_map(|node| match full.get(&node)? {
+            Resource::Disk => Some(Condition::DiskFull),
+            Resource::Memory => Some(Condition::MemoryFull),
+        })
     }
 
     /// The condition of the node that forbids `duty`, if any.
@@ -247,7 +262,7 @@ mod tests {
             let (view, mut out) = (Arc::new(world.view(0)), Output::default());
             let unit = &mut world.nodes[0].units[0];
             unit.shard.shared.view.replace(&view);
-            unit.shard.set_full_members([(node_id(full), crate::shard::Resource::Disk)].into());
+            unit.shard.set_full_members([(node_id(full), Resource::Disk)].into());
             let mut cx = unit.shard.shared.context(world.now, &mut unit.table, &mut out);
             assert_eq!(cx.draws_on_reserve(PartitionId(0), &[], Cause::Sync), draws, "{target:?}");
         }

@@ -35,6 +35,8 @@ pub enum Category {
     ChangeFeed,
     /// The positions of the consumers that have not caught up with the others.
     Consumers,
+    /// What is set aside for the answers to their polls.
+    FeedAnswers,
     Hints,
     /// The writes that another replica may lack.
     DotLogs,
@@ -64,7 +66,7 @@ pub struct Charge {
 
 impl Category {
     /// Every category, with its name in the status and the metrics.
-    pub const ALL: [(Self, &str); 16] = [
+    pub const ALL: [(Self, &str); 17] = [
         (Self::Purges, "purges"),
         (Self::ExpiredKeys, "expired_keys"),
         (Self::RequestIds, "request_ids"),
@@ -76,6 +78,7 @@ impl Category {
         (Self::Notifications, "notifications"),
         (Self::ChangeFeed, "change_feed"),
         (Self::Consumers, "consumers"),
+        (Self::FeedAnswers, "feed_answers"),
         (Self::Hints, "hints"),
         (Self::DotLogs, "dot_logs"),
         (Self::Repair, "repair"),

@@ -19,6 +19,7 @@ const FORWARDED_SHARE: usize = 12;
 const RESULTS_SHARE: usize = 8;
 const SNAPSHOTS_SHARE: usize = 4;
 const CONSUMERS_SHARE: usize = 4;
+const FEED_ANSWERS_SHARE: usize = 8;
 const SCRIPTS_SHARE: usize = 16;
 const TRACKING_SHARE: usize = 16;
 const PAGES_SHARE: usize = 32;
@@ -66,6 +67,7 @@ impl MemoryUse {
                 | Category::Repair
                 | Category::Snapshots
                 | Category::Consumers
+                | Category::FeedAnswers
                 | Category::DiskQueue => &mut sums.queued,
             };
             *sum += account[category].bytes();
@@ -99,6 +101,11 @@ impl MemoryBudget {
     /// The bytes that the consumers of the change feed may take. They displace cached values.
     pub(crate) fn consumer_bytes(self) -> usize {
         self.0 / CONSUMERS_SHARE
+    }
+
+    /// The bytes of the answers that they may wait for at once.
+    pub(crate) fn feed_answer_bytes(self) -> usize {
+        self.0 / FEED_ANSWERS_SHARE
     }
 
     /// The bytes that snapshots may take. They displace cached values, but fail no write.

@@ -99,6 +99,31 @@ fn the_work_for_a_change_grows_neither_with_the_ring_nor_with_the_consumers() {
 }
 
 #[test]
+fn snapshots_take_turns_on_a_small_node_and_each_gets_all_keys() {
+    let mut world = World::new(1, 3, 1, 3, 64, FAULTS);
+    for number in 0..40 {
+        world.call(0, put(&Key::plain(format!("k{number}")), "v", WriteContext::Known));
+    }
+    let budget = crate::shard::MemoryBudget(32 << 20);
+    world.nodes[0].units[0].shard.fit_memory(budget);
+    let meter =
+        world.nodes[0].units[0].shard.account()[crate::shard::Category::FeedAnswers].clone();
+    let filter = KeyFilter { bucket: BucketId(0), prefix: Bytes::new(), allowed: Vec::new() };
+    let changes = Changes { filter, cursor: None, snapshot: true, limit: 999, wait_ms: 0 };
+    let request = Request::new(Op::Conditional(Box::new(Command::Changes(Box::new(changes)))));
+    let tickets = [0; 8].map(|_| world.ask(0, 0, request.clone()));
+    let peak = (0..200).map(|_| {
+        world.run_until(world.now.mono.plus_ms(1));
+        meter.bytes()
+    });
+    assert_eq!((peak.max(), meter.bytes()), (Some(budget.feed_answer_bytes()), 0));
+    for ticket in tickets {
+        let reply = &world.replies[&ticket];
+        assert!(matches!(reply, Reply::Changes(it) if it.items.len() == 40), "{reply:?}");
+    }
+}
+
+#[test]
 fn a_backup_need_not_wait_for_anti_entropy_after_a_retry_or_a_lost_message() {
     for is_retry in [true, false] {
         let mut world = World::new(1, 3, 1, 3, 1, FAULTS);

@@ -150,6 +150,21 @@ fn a_used_up_memory_budget_refuses_values_and_takes_deletes() {
 }
 
 #[test]
+fn a_write_is_refused_if_the_peers_that_report_no_room_leave_no_quorum() {
+    let (mut world, key) = (three_nodes(), Key::plain("k"));
+    let full = [1, 2].map(|node| (node_id(node), crate::shard::Resource::Memory));
+    for node in [1, 2] {
+        world.table(node, &key).out_of_memory = true;
+    }
+    world.nodes[0].units.iter_mut().for_each(|unit| unit.shard.set_full_members(full.into()));
+    assert_eq!(fault(world.call(0, put(&key, "v", WriteContext::Known))), Fault::OutOfMemory);
+    assert!(read(world.call(0, get(&key))).siblings.is_empty());
+    written(
+        world.call(0, Request { level: Consistency::One, ..put(&key, "v", WriteContext::Known) }),
+    );
+}
+
+#[test]
 fn another_replica_leads_where_the_disk_of_the_coordinator_is_full() {
     let mut world = three_nodes();
     let key = Key::plain("k");

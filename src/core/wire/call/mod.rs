@@ -9,6 +9,7 @@ mod explain;
 pub(super) mod flush;
 mod isolation;
 mod length;
+mod names;
 pub(super) mod pages;
 pub(super) mod sharing;
 pub(super) mod witness;
@@ -44,6 +45,7 @@ use collect::Collects;
 use explain::FollowUp;
 pub(super) use explain::{Contents, explanation};
 use flush::Flush;
+use names::Names;
 use pages::{Evaluation, PageReads, Shown};
 use witness::Asked;
 
@@ -119,7 +121,7 @@ pub(super) enum Replies {
 /// The result of a multi-page scan of the ring.
 #[derive(Debug, Default)]
 pub(super) struct Walked {
-    pub(super) items: Vec<Key>,
+    pub(super) items: Names,
     /// The number of keys found, including those that were only counted.
     pub(super) count: u64,
     /// The cursor to continue from; `Token(0)` = the scan is complete.
@@ -953,7 +955,7 @@ impl Walk {
         if let Some(wanted) = self.wanted {
             for (key, _) in page.items {
                 self.bytes = self.bytes.saturating_add(key.bytes.len() + size_of::<Key>());
-                self.walked.items.push(key);
+                self.walked.items.push(key.token, &key.bytes);
             }
             enough = self.walked.items.len() >= wanted || self.bytes >= ANSWER_BYTES_MAX;
         }

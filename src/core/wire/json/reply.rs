@@ -523,11 +523,11 @@ impl Writer<'_> {
             );
             return self.fault(&Fault::BadRequest { text });
         }
-        self.base64 |= !walked.items.iter().all(|key| is_text(&key.bytes));
+        self.base64 |= !walked.items.iter().all(is_text);
         self.raw(r#"{"ok":true,"keys":["#);
-        for (index, key) in walked.items.iter().enumerate() {
+        for (index, name) in walked.items.iter().enumerate() {
             self.comma(index);
-            self.bytes(&key.bytes);
+            self.bytes(name);
         }
         self.raw("]");
         if walked.next != Token(0) {

@@ -208,7 +208,7 @@ pub(in crate::wire) fn encode(
             info.put(&mut writer, &value, facts);
         }
         Replies::Evaluated(value) => writer.value(&value),
-        Replies::Walked(walked) => keys(&mut writer, &answer.body, *walked),
+        Replies::Walked(walked) => keys(&mut writer, &answer.body, &walked),
     }
     if let Some([b'-', error @ ..]) = out.get(start..) {
         sentinel::on_error(error, session, facts);
@@ -398,7 +398,7 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply]) {
 }
 
 /// Writes the result of a multi-page scan.
-fn keys(writer: &mut Writer<'_>, body: &Body, walked: Walked) {
+fn keys(writer: &mut Writer<'_>, body: &Body, walked: &Walked) {
     match (body, &walked.fault) {
         (Body::Flushed, Some(fault)) if walked.count > 0 || fault.outcome() != Outcome::Refused => {
             let (line, count) = (error_line(fault), walked.count);
@@ -407,25 +407,26 @@ fn keys(writer: &mut Writer<'_>, body: &Body, walked: Walked) {
         (_, Some(fault)) => return put_fault(writer, fault),
         (Body::Flushed, None) => return writer.simple("OK"),
         (Body::AnyKey, None) => {
-            return writer.value(&Value::optional(walked.items.first().map(|key| &key.bytes)));
+            let name = walked.items.iter().next().map(Bytes::copy_from_slice);
+            return writer.value(&Value::optional(name.as_ref()));
         }
         _ => {}
     }
     if matches!(body, Body::Counted) {
         return writer.number(walked.count);
     }
-    let mut items = walked.items;
+    let mut shown = walked.items.len();
     if let Body::Some { count } = body {
-        items.truncate(*count);
+        shown = shown.min(*count);
     } else if walked.next != Token(0) {
         // A truncated array would be mistaken for the complete list.
         return writer.error(&format!(
             "ERR the keys would take more than {ANSWER_BYTES_MAX} bytes; use SCAN instead"
         ));
     }
-    writer.array(items.len());
-    for key in &items {
-        writer.bulk(&key.bytes);
+    writer.array(shown);
+    for name in walked.items.iter().take(shown) {
+        writer.bulk(name);
     }
 }
 

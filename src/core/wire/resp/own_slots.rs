@@ -27,7 +27,7 @@ pub(super) fn narrow(body: &mut Body, replies: &mut Replies, facts: &Facts<'_>) 
     if let Replies::Walked(walked) = replies
         && matches!(body, Body::Keys | Body::Size)
     {
-        walked.items.retain(|key| share.has(key.token));
+        walked.items.retain(|token| share.has(token));
         if matches!(body, Body::Size) && walked.next == Token(0) {
             (*body, walked.count) = (Body::Counted, check::length(walked.items.len()));
         }

@@ -180,6 +180,10 @@ impl<'k> Keyspace<'k> {
         self
     }
 
+    pub(crate) fn budget(&self) -> BulkBudget {
+        self.pages.budget
+    }
+
     /// Lets it read further keys.
     pub(crate) fn with_keys(mut self, source: &'k mut KeySource<'k>) -> Self {
         self.undeclared = Some(source);

@@ -163,7 +163,7 @@ fn spend_on_results<'a>(guard: &Guard<'a>, frame: Frame<'a>, after: After) -> Ch
         After::Error if !frame.at(0).is_true() => {
             let error = frame.at(1);
             if matches!(error, Object::Text(text) if text.bytes() == b"not enough memory") {
-                return Err(Failure::out_of_memory());
+                return Err(Failure::out_of_memory(guard.machine.memory_limit()));
             }
             let costs = &guard.costs;
             guard.spend(costs.error_steps + frame.depth() / 8 + 16 * costs.hidden_lookup())?;

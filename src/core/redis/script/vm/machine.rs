@@ -32,6 +32,8 @@ pub(in crate::redis::script) struct Machine {
 /// What the interpreter hands to its callbacks.
 pub(super) struct Shared {
     heap: RefCell<Heap>,
+    /// The memory that the current run may have, in bytes.
+    bytes_max: Cell<usize>,
     /// The run that the hook is watching, or null.
     pub(super) watcher: Cell<*const c_void>,
 }
@@ -40,7 +42,8 @@ pub(super) struct Shared {
 #[derive(Debug)]
 pub(in crate::redis::script) enum Error {
     Syntax(String),
-    Memory,
+    /// It needed more than so many bytes.
+    Memory(usize),
     Other(String),
 }
 
@@ -48,7 +51,8 @@ impl Engine {
     /// Returns the image of a new state that `prepare` has worked on.
     pub(in crate::redis::script) fn new(prepare: impl FnOnce(&Machine)) -> (Self, Image) {
         let (heap, watcher) = (RefCell::new(Heap::new()), Cell::new(ptr::null()));
-        let shared = Rc::new(Shared { heap, watcher });
+        let shared =
+            Rc::new(Shared { heap, bytes_max: Cell::new(SCRIPT_MEMORY_BYTES_MAX), watcher });
         // SAFETY: the state is used only while `shared` lives, and has no memory limit yet. It is
         // never closed, because it owns nothing outside its heap.
         let state = unsafe {
@@ -75,6 +79,7 @@ impl Engine {
         work: impl FnOnce(&Machine) -> T,
     ) -> T {
         self.shared.heap.borrow_mut().restore(image);
+        self.shared.bytes_max.set(SCRIPT_MEMORY_BYTES_MAX);
         let result = work(&Machine { state: self.state, shared: Rc::clone(&self.shared) });
         self.shared.heap.borrow_mut().clear();
         result
@@ -91,6 +96,15 @@ impl Machine {
 
     pub(in crate::redis::script) fn used_memory(&self) -> usize {
         self.shared.heap.borrow().used
+    }
+
+    pub(in crate::redis::script) fn memory_limit(&self) -> usize {
+        self.shared.bytes_max.get()
+    }
+
+    /// Lowers the limit for the rest of this run.
+    pub(in crate::redis::script) fn limit_memory(&self, bytes_max: usize) {
+        self.shared.bytes_max.set(bytes_max);
     }
 
     pub(in crate::redis::script) fn string(&self, bytes: &[u8]) -> Object<'_> {
@@ -179,7 +193,7 @@ impl Machine {
 
     /// Makes a protected call under the memory limit. `call` returns its status.
     fn protected(&self, call: impl FnOnce() -> c_int) -> Result<(), Error> {
-        let status = self.with_limit(SCRIPT_MEMORY_BYTES_MAX, call);
+        let status = self.with_limit(self.memory_limit(), call);
         if status == ffi::LUA_OK {
             return Ok(());
         }
@@ -187,7 +201,7 @@ impl Machine {
         let message = String::from_utf8_lossy(bytes).into_owned();
         Err(match status {
             ffi::LUA_ERRSYNTAX => Error::Syntax(message),
-            ffi::LUA_ERRMEM => Error::Memory,
+            ffi::LUA_ERRMEM => Error::Memory(self.memory_limit()),
             _ => Error::Other(message),
         })
     }

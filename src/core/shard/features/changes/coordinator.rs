@@ -28,7 +28,7 @@ use crate::api::{Changes, Fault, Reply, Request};
 use crate::causality::{Entry, NodeId};
 use crate::cluster::ClusterId;
 use crate::hash::{PartitionId, Token};
-use crate::limits::{CHANGES_BYTES_MAX, FEED_STALL_MS, REPLICA_TIMEOUT_MS};
+use crate::limits::{CHANGES_BYTES_MAX, FEED_STALL_MS, PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::ordering::CollectMap;
 use crate::shard::calls::{
@@ -59,6 +59,8 @@ const HASTE_MS: u64 = 16;
 const RESETS: usize = 1;
 /// About what a lane takes with its clocks, its part of a poll and the answer, in bytes.
 const LANE_BYTES: usize = 1_024;
+/// The keys and values at which a reply is full, in bytes.
+const REPLY_BYTES: usize = 4 * CHANGES_BYTES_MAX;
 
 /// A request that waits for replicas or for a change.
 #[derive(Debug)]
@@ -76,6 +78,10 @@ pub(crate) struct ChangesOp {
     lanes: BTreeMap<u16, Lane>,
     /// The memory of the lanes.
     charge: Charge,
+    /// The memory that is set aside for the answers of this round.
+    answers: Charge,
+    /// Since when the next round has waited for that memory.
+    held_since: Option<Mono>,
     /// The positions of the partitions that have no lane, and the time up to which those are
     /// settled at least.
     shared: Option<(Arc<Frontier>, u64)>,
@@ -120,6 +126,7 @@ impl Operation for ChangesOp {
 
     fn wake(&self) -> Mono {
         match &self.stage {
+            Stage::Sleeping(until) if self.held_since.is_some() => *until,
             Stage::Sleeping(until) => self.waits_until.min(*until),
             Stage::Asking => self.deadline().at(),
             Stage::Sharing(.., until) => *until,
@@ -196,6 +203,8 @@ impl ChangesOp {
             partitions: first..end,
             lanes: BTreeMap::new(),
             charge: Charge::default(),
+            answers: Charge::default(),
+            held_since: None,
             shared: None,
             summary: None,
             has_moved: false,
@@ -284,15 +293,19 @@ impl ChangesOp {
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>, journal: &mut Journal) -> Next<Self> {
         let now = cx.now.mono;
         if !self.charge_lanes(cx) {
-            let fault = overloaded("too many consumers of the change feed are catching up");
-            return self.reply(cx, journal, Reply::Fault(fault));
+            return self.refuse(cx, journal);
         }
         match self.stage {
             Stage::Sleeping(_) | Stage::Asking | Stage::Sharing(..) if now < self.wake() => {
                 Some(self)
             }
             Stage::Sleeping(_) => {
-                (self.stage, self.is_woken, self.began) = (Stage::Asking, false, now);
+                // The wait for memory is part of the round's time.
+                self.began = self.held_since.take().unwrap_or(now);
+                if !self.reserve_answers(cx) {
+                    return self.hold(cx, journal);
+                }
+                (self.stage, self.is_woken) = (Stage::Asking, false);
                 self.round = self.round.wrapping_add(1);
                 let is_new = self.lanes.values().any(|lane| lane.position.is_none());
                 journal.listeners.on_round(cx, is_new);
@@ -316,6 +329,38 @@ impl ChangesOp {
         let has_grown = bytes > self.charge.bytes();
         self.charge.set(meter, bytes);
         !has_grown || others == 0 || others + bytes <= cx.memory.consumer_bytes()
+    }
+
+    /// Sets memory aside for the keys that a consumer which is catching up may get in a round, and
+    /// returns whether there is enough. There always is for one request.
+    fn reserve_answers(&mut self, cx: &Context<'_>) -> bool {
+        let wants_keys = self.wants_keys();
+        let lanes = self.lanes.values().filter(|lane| wants_keys || lane.position.is_some());
+        let bytes = (lanes.count() * PAGE_BYTES_MAX).min(REPLY_BYTES);
+        let meter = cx.meter(Category::FeedAnswers);
+        self.answers.try_add(meter, bytes, cx.memory.feed_answer_bytes().max(bytes))
+    }
+
+    /// Lets a round that has no memory try again, ever more rarely, for half of its time.
+    fn hold(mut self: Box<Self>, cx: &mut Context<'_>, journal: &mut Journal) -> Next<Self> {
+        let waited_ms = cx.now.mono.ms_since(self.began);
+        if waited_ms >= u64::from(self.timeout_ms / 2) {
+            return self.refuse(cx, journal);
+        }
+        let pause_ms = cx.random.random_range(1..=PAUSE_MS_MIN + waited_ms / 4);
+        (self.held_since, self.stage) =
+            (Some(self.began), Stage::Sleeping(cx.now.mono.plus_ms(pause_ms)));
+        Some(self)
+    }
+
+    fn refuse(&self, cx: &mut Context<'_>, journal: &mut Journal) -> Next<Self> {
+        let fault = overloaded("too many consumers of the change feed are catching up");
+        self.reply(cx, journal, Reply::Fault(fault))
+    }
+
+    /// Whether a lane without a position begins with the keys that exist.
+    fn wants_keys(&self) -> bool {
+        self.request.snapshot && self.summary.is_none() || self.has_moved
     }
 
     fn call(&self, cx: &Context<'_>) -> CallId {
@@ -406,7 +451,7 @@ impl ChangesOp {
 
     /// Sends the polls that are due. Returns whether some partition may still be answered.
     fn ask(&mut self, cx: &mut Context<'_>) -> bool {
-        let (now, deadline) = (cx.now.mono, self.deadline());
+        let (now, deadline, wants_keys) = (cx.now.mono, self.deadline(), self.wants_keys());
         let Stage::Polling(state) = &mut self.stage else { unreachable!("the caller matched it") };
         let is_late = now >= state.next_ask;
         if state.retry_at.take_if(|at| *at <= now).is_some() {
@@ -415,7 +460,6 @@ impl ChangesOp {
         }
         let has_stalled =
             self.stalled_ms != 0 && cx.now.unix_ms.abs_diff(self.stalled_ms) >= FEED_STALL_MS;
-        let wants_keys = self.request.snapshot && self.summary.is_none() || self.has_moved;
         let mut polls: BTreeMap<(NodeId, bool), Vec<_>> = BTreeMap::new();
         let mut is_open = false;
         for (&number, lane) in self.lanes.iter_mut().filter(|(_, lane)| lane.progress.is_none()) {
@@ -500,6 +544,7 @@ impl ChangesOp {
 
     fn await_round(&mut self, cx: &Context<'_>, is_complete: bool) {
         self.charge_lanes(cx);
+        self.answers.release(self.answers.bytes());
         let until = match (self.is_woken, is_complete) {
             (true, _) => next_period(self.began),
             (false, false) => self.began.plus_ms(REPLICA_TIMEOUT_MS),
@@ -521,8 +566,11 @@ impl ChangesOp {
     /// Why the round has no answer for some partition.
     fn fault(&self, cx: &Context<'_>) -> Option<Fault> {
         let Stage::Polling(Polls { required, .. }) = &self.stage else { return None };
-        let (&number, _) = self.lanes.iter().find(|(_, lane)| lane.progress.is_none())?;
+        let (&number, lane) = self.lanes.iter().find(|(_, lane)| lane.progress.is_none())?;
         let id = PartitionId(number);
+        if lane.awaits(cx) {
+            return Some(Fault::TimedOut);
+        }
         if required.met.contains(id) {
             return Some(unavailable(
                 1,
@@ -582,8 +630,7 @@ impl ChangesOp {
         for (&number, lane) in lanes {
             let Some((mut progress, is_reset)) = lane.progress.take() else { continue };
             let is_first = batch.items.is_empty() && !has_reset;
-            let fits =
-                batch.items.len() + progress.items.len() <= limit && bytes < 4 * CHANGES_BYTES_MAX;
+            let fits = batch.items.len() + progress.items.len() <= limit && bytes < REPLY_BYTES;
             if !fits && !is_first && !progress.items.is_empty() {
                 has_more = true;
                 if lane.position.is_some() && !is_reset {

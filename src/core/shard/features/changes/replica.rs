@@ -5,6 +5,7 @@
 //! positions cover exactly the entries before that one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 
@@ -15,7 +16,7 @@ use crate::api::{Read, Scan, is_split};
 use crate::bounds::Bound;
 use crate::causality::{Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::CHANGES_BYTES_MAX;
+use crate::limits::{CHANGES_BYTES_MAX, PAGE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::changes::{
@@ -32,6 +33,8 @@ use crate::time::Mono;
 const READS_MAX: usize = 16;
 /// Most partitions of which one poll reads a snapshot page.
 const PAGES_MAX: usize = 64;
+/// Most pages that a poll awaits at once. That many full ones fill it.
+const PAGES_AT_ONCE: usize = CHANGES_BYTES_MAX / PAGE_BYTES_MAX;
 /// How much later than planned a purge may happen, in milliseconds.
 const PURGE_DELAY_MS: u64 = 10_000;
 /// The request index of the page of partition 0. Lower ones are those of keys.
@@ -56,7 +59,8 @@ pub(crate) struct PollOp {
     started: usize,
     /// The reads and pages that have not come back.
     awaited: usize,
-    has_asked_pages: bool,
+    /// The partitions whose pages have been asked for, in order.
+    paged: Vec<PartitionId>,
     /// How many more events fit.
     room: usize,
     bytes: usize,
@@ -147,7 +151,7 @@ impl PollOp {
             changed: Vec::new(),
             started: 0,
             awaited: 0,
-            has_asked_pages: false,
+            paged: Vec::new(),
             room: (poll.limit as usize).min(FIRST_PAGE),
             bytes: 0,
             poll,
@@ -201,7 +205,7 @@ impl PollOp {
                 }
             }
         }
-        if self.awaited == 0 && !std::mem::replace(&mut self.has_asked_pages, true) {
+        if self.awaited == 0 && !self.deadline.has_passed(cx.now.mono) {
             self.ask_pages(cx);
         }
         if self.awaited > 0 && !self.deadline.has_passed(cx.now.mono) {
@@ -256,16 +260,20 @@ impl PollOp {
         self.changed[index].state = KeyState::Read(object);
     }
 
-    /// Asks for as many snapshot pages as are likely to fit.
+    /// Asks for the next few snapshot pages, as far as they are likely to fit.
     fn ask_pages(&mut self, cx: &mut Context<'_>) {
         let (filter, left_ms) = (&self.poll.filter, self.poll.left_ms);
         let mut wanted = if self.is_full() { 0 } else { self.room as u64 };
-        for (&partition, served) in &mut self.served {
+        let after = self.paged.last().map_or(Unbounded, |&last| Excluded(last));
+        for (&partition, served) in self.served.range_mut((after, Unbounded)) {
+            if self.awaited == PAGES_AT_ONCE {
+                break;
+            }
             let Some(cursor) = served.position.scan else { continue };
             let keys = cx.table.count(partition, filter.bucket);
             if keys == 0 && cx.view.replicas(partition).len() == 1 {
                 served.position.scan = None;
-            } else if wanted > 0 && self.awaited < PAGES_MAX {
+            } else if wanted > 0 && self.paged.len() < PAGES_MAX {
                 let (bucket, prefix) = (filter.bucket, filter.prefix.clone());
                 let limit = u32::try_from(wanted).unwrap_or(u32::MAX);
                 let pattern = Bytes::new();
@@ -274,6 +282,7 @@ impl PollOp {
                 let page = Message::Page { call, partition, scan, of: PageOf::Bucket, left_ms };
                 cx.send_local(Seq(0), page);
                 wanted = wanted.saturating_sub(keys);
+                self.paged.push(partition);
                 self.awaited += 1;
             }
         }

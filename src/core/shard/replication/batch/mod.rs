@@ -148,7 +148,7 @@ pub(crate) fn begin(
         && let parts = parts::split(cx.view, &request, kind)?
         && parts.len() > 1
     {
-        check_reachable(cx.view, &request, &replica_sets)?;
+        check_quorums(cx, &request, &replica_sets)?;
         cx.check_clock(&request.op)?;
         parts::check_id(cx, &request, kind)?;
         PartsOp::begin(cx, origin, parts);
@@ -160,7 +160,7 @@ pub(crate) fn begin(
     }
     let others = order::peers(cx.view, Quorum::one(&place.replica_set));
     if cx.view.me().is_some_and(|me| place.replica_set.contains(&me)) {
-        check_reachable(cx.view, &request, &replica_sets)?;
+        check_quorums(cx, &request, &replica_sets)?;
         if let Err(fault) = check_disk(cx, &request, &replica_sets) {
             if !others.is_empty() {
                 ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
@@ -196,7 +196,7 @@ pub(crate) fn on_forward(
     if cx.view.me().is_none_or(|me| !place.replica_set.contains(&me)) {
         return Err(cx.view.fault_of(Nack::NotOwner));
     }
-    check_reachable(cx.view, &request, &replica_sets)?;
+    check_quorums(cx, &request, &replica_sets)?;
     check_disk(cx, &request, &replica_sets)?;
     lead_batch(cx, origin, request, None)
 }
@@ -275,10 +275,14 @@ fn write_sets(
     sets
 }
 
-/// Fails if a batch cannot reach its quorum in one of its replica sets.
-fn check_reachable(view: &ShardView, request: &Request, sets: &[ReplicaSet]) -> Result<(), Fault> {
+/// Fails if one of a batch's replica sets has no quorum that is reachable and has room.
+fn check_quorums(cx: &Context<'_>, request: &Request, sets: &[ReplicaSet]) -> Result<(), Fault> {
     let consistency = Demand::of_write(request);
-    sets.iter().try_for_each(|set| Quorum::new(view, consistency, set).check_reachable(view))
+    sets.iter().try_for_each(|set| {
+        let quorum = Quorum::new(cx.view, consistency, set);
+        quorum.check_reachable(cx.view)?;
+        cx.lack_of_peers(quorum).map_or(Ok(()), |lack| Err(cx.refusal(lack)))
+    })
 }
 
 /// Fails if this node's disk hangs and the batch does not need it.

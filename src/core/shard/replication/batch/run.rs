@@ -73,7 +73,7 @@ pub(super) fn begin(
     if !is_led_here || has_peers && !(place.replica_set.len() == 3 && is_plain()) {
         return Err(Fault::KeyInUse);
     }
-    super::check_reachable(cx.view, &request, &replica_sets)?;
+    super::check_quorums(cx, &request, &replica_sets)?;
     super::check_disk(cx, &request, &replica_sets)?;
     super::lead_batch(cx, origin, request, None)
 }

@@ -212,7 +212,7 @@ fn admit(
     let identity = identity(request);
     let done = cx.requests.earlier_attempt(key.token, identity);
     let adds = done.is_none() && !removes(&request.op, cx.now.unix_ms);
-    check_room(cx, &request.op, adds)?;
+    check_room(cx, &request.op, quorum, adds)?;
     if matches!(origin, Origin::Peer { .. }) {
         // The forwarding node could reach enough replicas; this node may not.
         quorum.check_writable(cx.view, place.partition)?;
@@ -417,11 +417,12 @@ fn replaced(table: &mut dyn Table, request: &Request, seen: &Seen) -> Option<Obj
 
 /// Refuses a write under backpressure or for lack of space. Removals need almost no space. A new
 /// expiry rewrites its value on disk, but needs almost no memory, and is a way to free some.
-fn check_room(cx: &Context<'_>, op: &Op, adds: bool) -> Result<(), Fault> {
+fn check_room(cx: &Context<'_>, op: &Op, quorum: Quorum<'_>, adds: bool) -> Result<(), Fault> {
     if cx.is_disk_overrun(UNDURABLE_BYTES_MAX) {
         return Err(overloaded("too many writes are waiting for the disk"));
     }
-    let Some(condition) = cx.obstacle(Duty::StoreValues).filter(|_| adds) else { return Ok(()) };
+    let lack = cx.obstacle(Duty::StoreValues).or_else(|| cx.lack_of_peers(quorum));
+    let Some(condition) = lack.filter(|_| adds) else { return Ok(()) };
     sometimes!("a full disk refused a write", condition == Condition::DiskFull);
     let sets_expiry = || {
         matches!(op, Op::Expire { .. })
