@@ -2,8 +2,14 @@
 
 use clap::{Arg, Command};
 
-/// The commands that `peerage -h` describes. `--help` has the others.
-const MAIN_COMMANDS: &str = "serve dev get set del scan status ring cluster explain bucket sim";
+/// The groups of `peerage -h`: a task, the commands that are described, and those that are named.
+const GROUPS: [(&str, &str, &str); 5] = [
+    ("Run nodes", "dev serve", "init config secret token certs model completions man"),
+    ("Read and write", "get set del scan search", "mget bulk incr append watch outcome conflicts"),
+    ("Move data", "import export backup", "salvage"),
+    ("Operate a cluster", "status cluster bucket", "top ring explain verify policy index"),
+    ("Try failures", "sim", "bench"),
+];
 
 /// The options that are shown for the commands that have many.
 const MAIN_OPTIONS: [(&str, &str); 15] = [
@@ -29,13 +35,21 @@ const BUCKET: &str = "level allow-mult linearizable single-partition convergent 
 /// The options that are left out for every other command that connects to a node.
 const RARE_OPTIONS: &str = "host timeout-ms token-file tls-ca-file session-file base64 request-id";
 
-/// Hides all but the main commands and options.
+/// Groups the commands by task, and hides all but the main options.
 pub(super) fn shorten(root: Command) -> Command {
-    let footer = "Start with `peerage dev`. `peerage --help` also lists the other commands, such \
-                  as init, import,\nbackup and search.";
-    root.after_help(footer).mut_subcommands(|command| {
+    let groups = GROUPS.map(|(task, described, named)| {
+        let line = |name| {
+            let about = root.find_subcommand(name).and_then(Command::get_about);
+            format!("  {name:8} {}\n", about.expect("the command exists, and is described"))
+        };
+        let lines: Vec<String> = described.split(' ').map(line).collect();
+        format!("{task}:\n{}  also: {}\n", lines.concat(), named.replace(' ', ", "))
+    });
+    let footer = "Start with `peerage dev`. `peerage --help` has examples.";
+    let help = format!("{{about}}\n\nUsage: {{usage}}\n\n{}\n{footer}\n", groups.concat());
+    root.help_template(help).mut_subcommands(|command| {
         let name = command.get_name().to_owned();
-        shorten_command(command, &name).hide(!lists(MAIN_COMMANDS, &name))
+        shorten_command(command, &name)
     })
 }
 

@@ -13,11 +13,13 @@ fn the_short_help_of_every_command_fits_a_screen() {
         let short = help("-h");
         assert!(short.lines().count() <= SCREEN_LINES, "{short}");
         has(&short, &format!("`peerage{name} --help`"));
-        if short.contains("Commands:") {
+        if name.is_empty() || short.contains("Commands:") {
             let long = help("--help");
             let list = long.split("\n\n").find_map(|text| text.strip_prefix("Commands:\n"));
             let words = list.unwrap().lines().filter_map(|line| line[2..].split(' ').next());
             let words = words.filter(|word| !["", "help"].contains(word));
+            let shown: Vec<&str> = short.split([' ', ',', '\n']).collect();
+            assert!(words.clone().all(|word| shown.contains(&word)), "{short}");
             pending.extend(words.map(|word| format!("{name} {word}")));
         }
     }
