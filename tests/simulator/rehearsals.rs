@@ -196,8 +196,13 @@ step = [
     let text = sim(0, "what-if -o json", &format!("{LOCAL}{TWO_SITES}{steps}"), None);
     let cases = &serde_json::from_str::<Value>(&text).unwrap()["cases"];
     let names = "no fault,node n1 down,node n2 down,node n3 down,zone eu/a down,site eu down,\
-                 site us down,cut eu | us,rolling restart";
-    assert_eq!(column(cases, "fault"), names.split(',').collect::<Value>());
+                 site us down,cut eu | us,rolling restart,node n1 slow,node n2 slow,node n3 slow";
+    let pairs = [(1, 2), (2, 3), (3, 1)].into_iter().flat_map(|(one, other)| {
+        [format!("n{one} down, n{other} slow"), format!("nodes n{one} and n{other} down")]
+    });
+    let names = names.split(',').map(String::from).chain(pairs);
+    assert_eq!(column(cases, "fault"), names.collect::<Value>());
+    assert!(number(&cases[11]["slowest_us"]) > number(&cases[0]["slowest_us"]), "{text}");
     assert_eq!(cases[0]["ok"], 48);
     assert_eq!(cases[6]["stops"].as_array().unwrap().len(), 2);
     for case in [&cases[5], &cases[7]] {

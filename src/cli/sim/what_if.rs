@@ -28,8 +28,9 @@ const SECOND_US: u64 = 1_000_000;
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Runs the requests of a scenario once without a fault, and then through the loss of each node, zone
-and site, each cut between sites, and a rolling restart. The scenario's own faults and expectations
-are left out. Without requests it sends five everyday commands.
+and site, each cut between sites, a rolling restart, and each node being slow. It also loses each
+node while the next one is slow, or lost too. The scenario's own faults and expectations are left
+out. Without requests it sends five everyday commands.
 
 Examples:
   peerage sim init --addr 127.0.0.1:6379 > mine.toml
@@ -102,9 +103,10 @@ impl WhatIf {
 }
 
 fn microseconds(text: &str) -> Result<u64, String> {
-    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    let us = u64::try_from(time.as_micros()).ok().filter(|&us| us <= 3_600 * SECOND_US);
-    us.ok_or_else(|| String::from("expected at most 1h"))
+    let time = humantime::parse_duration(text).ok();
+    let us = time.and_then(|it| u64::try_from(it.as_micros()).ok());
+    us.filter(|&us| us <= 3_600 * SECOND_US)
+        .ok_or_else(|| String::from("a time needs a unit, as in 500ms or 20s, and is at most 1h"))
 }
 
 fn try_all(scenario: &Scenario, cases: &[Case], jobs: usize) -> Result<Vec<Finding>, ParseError> {

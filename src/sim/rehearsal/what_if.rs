@@ -21,6 +21,8 @@ use crate::trace::journal::Audit;
 /// In a rolling restart: from a node's stop to its start, and the bounds for that to the next stop.
 const DOWN_US: u64 = 2_000_000;
 const RESTART_US: (u64, u64) = (4_000_000, 10_000_000);
+/// A slow node waits so many times as long for each turn of a shard.
+const SLOW_FACTOR: u64 = 1_000;
 /// The workload of a scenario that has none, and the time between two rounds of it.
 const EVERYDAY: [&str; 5] =
     ["SET value:# v", "GET value:#", "INCR count:#", "HSET hash:# f v", "RPUSH list:# v"];
@@ -109,7 +111,8 @@ impl Scenario {
         times.clone().min().unwrap_or(0)..times.max().unwrap_or(0)
     }
 
-    /// No fault; the loss of each node, zone and site; each cut; and a rolling restart.
+    /// No fault; the loss of each node, zone and site; each cut; a rolling restart; each node slow;
+    /// and the loss of each node while the next one is slow, or lost too.
     pub fn cases(&self, during_us: &Range<u64>) -> Vec<Case> {
         let (nodes, sites) = (self.options.nodes, self.options.sites());
         let plan = Plan { nodes, during_us };
@@ -147,6 +150,14 @@ impl Scenario {
             ));
         }
         cases.push(plan.rolling_restart(self.busy_us().end));
+        cases.extend((0..nodes).map(|place| plan.slow(place)));
+        for (place, next) in (0..nodes).map(|it| (it, (it + 1) % nodes)).filter(|_| nodes > 2) {
+            let (one, other) = (format!("n{}", place + 1), format!("n{}", next + 1));
+            let mut case = plan.loss("node", &one, &[place]);
+            case.faults.splice(0..0, plan.slow(next).faults);
+            cases.push(Case { name: format!("{one} down, {other} slow"), ..case });
+            cases.push(plan.loss("nodes", &format!("{one} and {other}"), &[place, next]));
+        }
         cases
     }
 
@@ -187,6 +198,13 @@ impl Plan<'_> {
             .insert(1, (self.during_us.start, Fault::PowerLoss(places.to_vec(), Unsynced::Random)));
         case.faults.extend(places.iter().map(|&place| (self.during_us.end, Fault::Start(place))));
         case
+    }
+
+    fn slow(&self, place: Place) -> Case {
+        let &Range { start, end } = self.during_us;
+        let fault = NodeFault::Slow { factor: SLOW_FACTOR, span_us: end - start };
+        let faults = vec![(start, Fault::Node(place, fault))];
+        Case { name: format!("node n{} slow", place + 1), faults, audit: None }
     }
 
     /// Restarts as many nodes as there is time for while the workload lasts.
