@@ -116,7 +116,8 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            # Rollouts and evictions also wait for a pod that is still receiving its data.
+            # Rollouts and evictions also wait for a pod that is still receiving its data. In an
+            # outage, a pod passes as long as it can serve some keys.
             httpGet: {path: "/health/ready?stable=true", port: http}
             periodSeconds: 2
             timeoutSeconds: 2

@@ -15,7 +15,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot serve quorum requests."
+          summary: "{{ $labels.instance }} is not ready for requests."
           description: "`peerage status --check` says why."
 
       - alert: PeeragePartlyUnavailable
@@ -41,6 +41,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}."
           description: "Check that node, the network between the two, and their certificates."
+
+      - alert: PeeragePeerSlow
+        expr: peerage_peer_slow == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} answers {{ $labels.instance }} slowly."
+          description: "`peerage status` says whether the node or the link is slow."
 
       - alert: PeerageUnderReplicated
         expr: peerage_ring_copies < peerage_ring_replicas
@@ -79,7 +87,7 @@ groups:
           description: "The disk is overloaded or failing."
 
       - alert: PeerageDiskFilling
-        expr: peerage_disk_free_bytes < 0.15 * peerage_disk_size_bytes
+        expr: peerage_disk_filling == 1
         for: 10m
         labels: {severity: warning}
         annotations:

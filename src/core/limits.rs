@@ -424,6 +424,10 @@ pub const SHARD_STUCK_MS: u64 = 10_000;
 pub const DISK_STALLED_MS: u64 = 5_000;
 /// Duration of every recent fsync from which the disk is reported as slow, in milliseconds.
 pub const DISK_SLOW_MS: u64 = 200;
+/// How full a disk is, in percent, when its node starts to warn.
+pub const DISK_WARNING_PERCENT: u64 = 85;
+/// There is no such warning while more bytes are free than this, and than the node's log takes.
+pub const DISK_AMPLE_BYTES: u64 = 4 * 1024 * 1024 * 1024;
 /// Value caches take at most 1/`CACHE_SHARE` of the stores' memory budget.
 pub const CACHE_SHARE: usize = 4;
 /// Longest record that a cache takes, in bytes.

@@ -37,6 +37,7 @@ pub(crate) struct Health {
     disk_busy: Watchdog,
     /// Whether a shard has told the control plane that the node is not empty.
     pub(crate) has_data: AtomicBool,
+    pub(crate) is_disk_filling: AtomicBool,
     /// Whether the log has warned that memory is filling. The lock keeps log lines in order.
     has_warned: Mutex<bool>,
 }
@@ -70,6 +71,7 @@ impl Health {
             shards,
             disk_busy: Watchdog::default(),
             has_data: AtomicBool::new(false),
+            is_disk_filling: AtomicBool::new(false),
             has_warned: Mutex::new(false),
         }
     }
@@ -222,6 +224,8 @@ fn current_conditions(shared: &Shared) -> Conditions {
         .with(Condition::DiskFull, gauges.figure("storage_full") > 0)
         .with(Condition::DiskSlow, gauges.fsyncs().are_slower_than(DISK_SLOW_MS, now))
         .with(Condition::DiskStalled, times_out)
+        .with(Condition::DiskFilling, shared.health.is_disk_filling.load(Relaxed))
+        .with(Condition::Slow, gauges.clocks().is_slow(shared.view.borrow().me))
         .with(Condition::ReloadFailed, !gauges.reload_failures().is_empty())
 }
 

@@ -273,7 +273,7 @@ impl Node {
         self.shared.stats.gauges.replication().is_some_and(|it| it.primary == Some(self.id()))
     }
 
-    /// Why the node cannot serve quorum requests now, leaving aside replicas that are rebuilding.
+    /// Why the node is not ready, leaving aside replicas that are rebuilding.
     pub fn obstacle(&self) -> Option<String> {
         Readiness::of(&self.view(), &self.shared.stats.gauges, None).obstacle
     }

@@ -1,6 +1,7 @@
 //! Measures how much more this node can store, for INFO and the plans of ring changes.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use peerage_core::cluster::ring::{Footprint, Room};
 use peerage_core::limits::SWEEP_MS;
@@ -27,6 +28,9 @@ pub(super) async fn watch(control: Rc<Control>) {
         let folder = shared.config.data_dir.clone();
         let disk = spawn_blocking(move || Size::of(&folder).ok()).await.ok().flatten();
         shared.stats.gauges.set_process(process::sample(disk.flatten().map(|size| size.free)));
+        let log_bytes = shared.stats.gauges.figure("storage_file_bytes");
+        let is_filling = disk.flatten().is_some_and(|size| size.is_filling(log_bytes));
+        shared.health.is_disk_filling.store(is_filling, Relaxed);
         if let Some(room) = disk.map(|disk| measure(shared, disk.unwrap_or(Size::AMPLE)))
             && told.is_none_or(|told| told.differs_from(&room))
         {
@@ -37,7 +41,7 @@ pub(super) async fn watch(control: Rc<Control>) {
     }
 }
 
-fn measure(shared: &Shared, Size { free, total }: Size) -> Room {
+fn measure(shared: &Shared, Size { free, total, .. }: Size) -> Room {
     let (gauges, budget) = (&shared.stats.gauges, shared.memory.budget());
     let segment = budget.segment_bytes(shared.config.segment_bytes);
     let live = gauges.figure("storage_live_bytes");

@@ -1,6 +1,6 @@
-//! Collects the [`Usage`] of this node and of the other members, for the console.
+//! Collects the [`Usage`] of this node and of the other members, for `status` and the console.
 //!
-//! Nothing is measured or sent until a client asks. Each link has at most one open request, and one
+//! Nothing is sent until a client asks. Each link has at most one open request, and one
 //! measurement answers all who wait, so the cost does not grow with the number of clients.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +21,8 @@ use super::threads::shard::Mail;
 
 /// The pause after a measurement, which bounds the work of the control thread.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The time between two counts of the requests, which give their rate.
+const RATE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the shards have to count their keys.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(400);
 /// How long a member has to answer.
@@ -54,7 +56,7 @@ impl PeerUsage {
             }
             UsageFrame::Answer(usage) => {
                 self.is_awaited.store(false, Relaxed);
-                self.latest.send_replace(*usage);
+                self.latest.send_replace(usage.clone());
             }
         }
     }
@@ -78,7 +80,7 @@ pub(super) async fn of_members(shared: &Shared) -> BTreeMap<NodeId, Usage> {
     let (deadline, mut found) = (Instant::now() + ANSWER_TIMEOUT, BTreeMap::new());
     for (node, mut answer) in answers {
         if matches!(timeout_at(deadline, answer.changed()).await, Ok(Ok(()))) {
-            found.insert(node, *answer.borrow());
+            found.insert(node, answer.borrow().clone());
         }
     }
     found
@@ -86,14 +88,25 @@ pub(super) async fn of_members(shared: &Shared) -> BTreeMap<NodeId, Usage> {
 
 /// Measures the node's usage whenever it is wanted, forever.
 pub(super) async fn serve(shared: Arc<Shared>) {
+    // When the requests were last counted, and the time before that, with their numbers.
+    let mut counts = [(Instant::now(), 0); 2];
     loop {
-        shared.stats.usage.wanted.notified().await;
-        let usage = measure(&shared, count_keys(&shared).await);
+        let is_wanted = timeout(RATE_INTERVAL, shared.stats.usage.wanted.notified()).await.is_ok();
+        let keys = if is_wanted { count_keys(&shared).await } else { None };
+        let mut usage = measure(&shared, keys);
+        if counts[0].0.elapsed() >= RATE_INTERVAL {
+            counts = [(Instant::now(), usage.requests), counts[0]];
+        }
+        if !is_wanted {
+            continue;
+        }
+        let (since, earlier) = counts[1];
+        let span_ms = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+        usage.requests_per_second = usage.requests.saturating_sub(earlier) * 1_000 / span_ms;
+        let frame = encode_usage(&UsageFrame::Answer(usage.clone()));
         shared.stats.usage.latest.send_replace(usage);
         for link in control_links(&shared) {
-            if link.usage.is_owed.swap(false, Relaxed)
-                && !link.push(encode_usage(&UsageFrame::Answer(usage)))
-            {
+            if link.usage.is_owed.swap(false, Relaxed) && !link.push(frame.clone()) {
                 // The peer will not ask again, so try again after the pause.
                 link.usage.on_frame(&shared, &UsageFrame::Request);
             }
@@ -115,6 +128,9 @@ fn measure(shared: &Shared, keys: Option<u64>) -> Usage {
         memory_budget_bytes: memory.budget().total as u64,
         disk_bytes: gauges.figure("storage_file_bytes"),
         appended_bytes: gauges.figure("storage_appended_bytes"),
+        version: String::from(env!("CARGO_PKG_VERSION")),
+        fsync_us: gauges.fsyncs().usual_us(),
+        disk_free_bytes: gauges.process().disk_free_bytes,
         ..Usage::default()
     };
     for (command, stats) in gauges.requests() {

@@ -31,10 +31,10 @@ tests:
       - {series: 'peerage_fsync_duration_seconds_bucket{instance="well",le="1.0"}', values: "0+100x70"}
       - {series: 'peerage_fsync_duration_seconds_bucket{instance="sick",le="+Inf"}', values: "0+100x70"}
       - {series: 'peerage_fsync_duration_seconds_bucket{instance="well",le="+Inf"}', values: "0+100x70"}
-      - {series: 'peerage_disk_free_bytes{instance="sick"}', values: "10+0x70"}
-      - {series: 'peerage_disk_free_bytes{instance="well"}', values: "50+0x70"}
-      - {series: 'peerage_disk_size_bytes{instance="sick"}', values: "100+0x70"}
-      - {series: 'peerage_disk_size_bytes{instance="well"}', values: "100+0x70"}
+      - {series: 'peerage_peer_slow{instance="sick",peer="n2"}', values: "1+0x70"}
+      - {series: 'peerage_peer_slow{instance="well",peer="n2"}', values: "0+0x70"}
+      - {series: 'peerage_disk_filling{instance="sick"}', values: "1+0x70"}
+      - {series: 'peerage_disk_filling{instance="well"}', values: "0+0x70"}
       - {series: 'peerage_disk_full{instance="sick"}', values: "1+0x70"}
       - {series: 'peerage_disk_full{instance="well"}', values: "0+0x70"}
       - {series: 'peerage_disk_stalled{instance="sick"}', values: "1+0x70"}
@@ -76,7 +76,7 @@ tests:
     promql_expr_test:
       - expr: count by (instance) (count by (instance, alertname) (ALERTS{alertstate="firing"}))
         eval_time: 65m
-        exp_samples: [{labels: '{instance="sick"}', value: 26}]
+        exp_samples: [{labels: '{instance="sick"}', value: 27}]
   # A replica that is full fails no request of its own, and corruption found at startup never grows.
   - interval: 1m
     input_series:

@@ -207,6 +207,34 @@ class Health(Case):
         self.expect(first, "requests for bucket db1 fail", is_ready=True)
         self.assertFalse(succeeds(first, "GET", "k", database=1))
 
+    def test_three_nodes_of_five_stay_ready_but_stop_a_rollout(self):
+        nodes = self.cluster(5)
+        wait_for("the rollout check", lambda: nodes[0].get("/health/rollout").status == 200)
+        nodes[4].kill()
+        wait_for("its failure", lambda: nodes[0].get("/health/rollout").status == 503)
+        nodes[3].kill()
+        for node in nodes[:3]:
+            self.expect(node, "partitions have no quorum, so", is_ready=True)
+            self.assertEqual(node.get("/health/ready?stable=true").status, 200)
+
+    def test_status_names_a_slow_node_and_compares_all_nodes(self):
+        first, _, third = self.start(3)
+
+        def is_named():
+            third.process.send_signal(signal.SIGSTOP)
+            time.sleep(0.3)
+            third.process.send_signal(signal.SIGCONT)
+            time.sleep(0.01)
+            return "answers are slow on node n3" in first.ask("STATUS")["summary"]
+
+        wait_for("the slow node", is_named)
+        self.assertEqual(first.metrics()['peerage_peer_slow{peer="n3"}'], 1)
+        wait_healthy(first)
+        self.assertTrue(succeeds(first, "SET", "k", "v"))
+        table = first.cli("status", "-o", "table").split("\n\n")[2].splitlines()
+        self.assertEqual([line.split()[0] for line in table], ["NAME", "n1", "n2", "n3"])
+        self.assertRegex(table[2], r"n2 +\d\S+ +\d+ +<?\d+ ms +\d+\.\d ms .*iB of ")
+
     def test_a_paused_process_reports_no_stuck_shard_when_it_continues(self):
         (node,) = self.start(1, "--shards", 4)
         node.process.send_signal(signal.SIGSTOP)

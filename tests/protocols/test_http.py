@@ -38,6 +38,7 @@ OPERATIONS = {
     "access": ("GET", "/v1/access", None, None),
     "live": ("GET", "/health/live", None, None),
     "ready": ("GET", "/health/ready", None, None),
+    "rollout": ("GET", "/health/rollout", None, None),
     "openapi": ("GET", "/openapi.json", None, None),
 }
 

@@ -64,7 +64,8 @@ HARMLESS = re.compile(
 HARMLESS_JSON = {"BUCKETS", "CONFLICTS", "CONSISTENCY", "COUNT", "INFO", "KEYS", "PING", "RING"}
 HARMLESS_JSON |= {"SCAN", "SEARCH", "SEARCH_PHRASE", "SEARCH_PREFIX", "TERM_FREQUENCY", "TERMS"}
 HARMLESS_JSON |= {"CHANGES"}
-HARMLESS_ROUTES = {"access", "buckets", "conflicts", "databases", "live", "openapi", "ready"}
+PROBES = {"live", "ready", "rollout"}
+HARMLESS_ROUTES = {"access", "buckets", "conflicts", "databases", "openapi", *PROBES}
 HARMLESS_ROUTES |= {"changes", "postChanges", "ring", "scan", "search"}
 RELAY = "return redis.pcall(unpack(ARGV))"
 

@@ -10,5 +10,6 @@ pub(super) mod policy;
 mod ring_shares;
 pub(super) mod status;
 pub(super) mod top;
+mod usage;
 pub(super) mod verify;
 mod verify_trees;

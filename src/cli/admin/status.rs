@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 
 use super::cluster::progress::RingState;
 use super::ring_shares::Shares;
+use super::usage;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::data::argument;
 use crate::cli::failure::Failure;
@@ -55,7 +56,8 @@ Examples:
   peerage status --check --fail-on-warning       also fail if a node or a copy is missing
 
 Shows the cluster as one node sees it; query another node to compare. It counts the copies that
-are complete and can be reached, and shows the progress of a ring change.")]
+are complete and can be reached, and shows the progress of a ring change. A second table has each
+node's load, disk and memory, and its latency from the node that you asked.")]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct Status {
     /// Print one sentence, and exit with 1 if the node is not ready or some requests would fail
@@ -136,7 +138,10 @@ pub(crate) struct Conflicts {
 
 impl Status {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let answer = self.client.client()?.call(&Call::read("STATUS"))?;
+        let shows_usage =
+            !self.check && matches!(self.client.format(), Format::Table | Format::Json);
+        let call = Call::read("STATUS").json("usage", &shows_usage.to_string());
+        let answer = self.client.client()?.call(&call)?;
         let mut out = io::stdout().lock();
         if !self.check {
             return show_status(&answer, self.client.format(), &mut out);
@@ -198,11 +203,12 @@ pub(crate) fn show_status(
     let mut printer = Printer::new(format, &columns[shown.clone()], &mut *out);
     let mut members = objects(answer.list("members"))?;
     members.sort_by_cached_key(|member| (member.text("site"), member.text("name")));
-    for member in members {
-        printer.row(&member_row(&member, format)[shown.clone()]).map_err(Failure::output)?;
+    for member in &members {
+        printer.row(&member_row(member, format)[shown.clone()]).map_err(Failure::output)?;
     }
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
+        usage::show(&members, out).map_err(Failure::output)?;
         let lines = [ring.site_lines(), site_lags(answer)?, ring.activity()].concat();
         if !lines.is_empty() {
             writeln!(out, "\n{}", lines.join("\n")).map_err(Failure::output)?;

@@ -205,7 +205,7 @@ impl Files {
 
     fn space(&self) -> DiskResult {
         let size = Size::of(&self.folder).map_err(|error| failure(&self.folder, &error))?;
-        let Size { free, total } = size.unwrap_or(Size::AMPLE);
+        let Size { free, total, .. } = size.unwrap_or(Size::AMPLE);
         Ok(DiskDone::Space { free, total })
     }
 

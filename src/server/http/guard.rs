@@ -69,7 +69,7 @@ fn check(app: &App, request: &Request) -> Result<(), Problem> {
         return Err(Problem::refusal("cross_origin", "pages of other sites may not use this API"));
     }
     // Probes reveal no data, and load balancers send them in plaintext and under any name.
-    if matches!(path, "/health/live" | "/health/ready") {
+    if matches!(path, "/health/live" | "/health/ready" | "/health/rollout") {
         return Ok(());
     }
     let is_required =

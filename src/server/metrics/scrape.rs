@@ -203,6 +203,8 @@ fn storage(out: &mut Exposition, shared: &Shared) {
         out.gauge("peerage_disk_size_bytes", "Size of the file system.", disk.total);
         out.gauge("peerage_disk_free_bytes", "Free space on it.", disk.free);
     }
+    let is_filling = shared.stats.gauges.conditions().has(Condition::DiskFilling);
+    out.gauge("peerage_disk_filling", "1 while the disk is nearly full.", is_filling);
     out.gauge("peerage_disk_full", "1 while new values are refused for lack of space.", wal.full);
     out.gauge("peerage_storage_file_bytes", "Size of all segments.", wal.file_bytes);
     out.gauge("peerage_storage_live_bytes", "Size of the records in use.", wal.live_bytes);
@@ -286,7 +288,7 @@ fn membership(out: &mut Exposition, shared: &Shared, view: &View, ring: Option<&
     let is_running = *shared.stage.borrow() == Stage::Running;
     let readiness = Readiness::of(view, gauges, ring);
     let is_ready = is_running && readiness.is_ready();
-    out.gauge("peerage_ready", "1 while the node can serve quorum requests.", is_ready);
+    out.gauge("peerage_ready", "1 while the node is worth sending requests to.", is_ready);
     let help = "1 while some requests would fail, even if the node is ready.";
     out.gauge("peerage_failing", help, readiness.failure.is_some());
     let is_stalled = gauges.conditions().has(Condition::LogStalled);
@@ -302,6 +304,14 @@ fn membership(out: &mut Exposition, shared: &Shared, view: &View, ring: Option<&
     let peers = view.members.values().map(|member| (member.name.as_str(), member.reachable));
     out.family(Gauge, "peerage_peer_reachable", "1 if the peer answers.", by("peer", peers));
     let clocks = gauges.clocks();
+    let peers = || view.members.iter().map(|(&node, member)| (member.name.as_str(), node));
+    let slow = peers().map(|(name, node)| (name, clocks.is_slow(node)));
+    let help = "1 while the peer answers much more slowly than another.";
+    out.family(Gauge, "peerage_peer_slow", help, by("peer", slow));
+    let seconds = |node| Some(Sample::thousandths(clocks.latency_ms(node)?.cast_signed()));
+    let latencies = peers().filter_map(|(name, node)| Some((name, seconds(node)?)));
+    let help = "The usual round trip to the peer.";
+    out.family(Gauge, "peerage_peer_latency_seconds", help, by("peer", latencies));
     let help = "How far this node's clock is ahead of the cluster's median.";
     out.gauge("peerage_clock_skew_seconds", help, Sample::thousandths(clocks.skew_ms));
     let help = "1 while a majority contradicts this node's clock.";

@@ -264,10 +264,11 @@ async fn read_mail(control: Rc<Control>) {
                     control.step(Input::Rebuilt { shard: shard.0, since });
                 }
                 ControlMail::Report(report) => control.update(|it| it.on_shard_report(report)),
-                ControlMail::Operator(request, sender) => control.update(|cluster| {
-                    control.shared.stats.gauges.set_log_lines_dropped(logging::dropped_lines());
-                    control.commands.borrow_mut().on_request(cluster, request, sender);
-                }),
+                ControlMail::Operator(ControlRequest::Usage, sender) => {
+                    let answer = answer_with_usage(Rc::clone(&control), sender);
+                    panic::spawn(&control.shared, "a request for usage", answer);
+                }
+                ControlMail::Operator(request, sender) => on_operator(&control, request, sender),
                 ControlMail::IndexChange(definition, left_ms) => {
                     let until = control.shared.clock.mono().plus_ms(u64::from(left_ms));
                     control.update(|cluster| cluster.define(definition, until));
@@ -279,6 +280,17 @@ async fn read_mail(control: Rc<Control>) {
         }
         control.shared.control.woken().await;
     }
+}
+
+fn on_operator(control: &Rc<Control>, request: ControlRequest, sender: AnswerSender) {
+    control.shared.stats.gauges.set_log_lines_dropped(logging::dropped_lines());
+    control.update(|cluster| control.commands.borrow_mut().on_request(cluster, request, sender));
+}
+
+async fn answer_with_usage(control: Rc<Control>, sender: AnswerSender) {
+    let found = usage::of_members(&control.shared).await;
+    *control.shared.stats.gauges.member_usage() = found;
+    on_operator(&control, ControlRequest::Usage, sender);
 }
 
 async fn run_timers(control: Rc<Control>) {

@@ -26,7 +26,7 @@ impl PendingCommands {
     ) {
         let id = self.next_id;
         match request {
-            ControlRequest::Status => {
+            ControlRequest::Status | ControlRequest::Usage => {
                 let _ = sender.send(ControlAnswer::Status(cluster.ring_status()));
                 return;
             }

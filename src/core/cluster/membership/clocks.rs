@@ -48,8 +48,22 @@ pub struct ClockReport {
     pub(crate) offsets: BTreeMap<NodeId, i64>,
     /// The round-trip times to the members of other sites.
     pub(crate) round_trips: RoundTrips,
+    /// Those to the members of this site, in milliseconds.
+    near_ms: BTreeMap<NodeId, u64>,
     /// Warnings for the operator.
     pub(crate) notes: Vec<String>,
+}
+
+impl ClockReport {
+    /// The usual round trip to a reachable member, in milliseconds.
+    pub fn latency_ms(&self, node: NodeId) -> Option<u64> {
+        self.near_ms.get(&node).copied().or_else(|| self.round_trips.get(node))
+    }
+
+    /// Whether a member is slow for this node; or, of this node, whether most members find it slow.
+    pub fn is_slow(&self, node: NodeId) -> bool {
+        self.round_trips.slow.contains(&node)
+    }
 }
 
 /// The state of the comparison.
@@ -315,6 +329,7 @@ impl Clocks {
             skew_ms,
             offsets,
             round_trips: cx.links.round_trips().clone(),
+            near_ms: self.slowness.latencies().collect_map(),
             notes,
         };
         self.has_report = true;

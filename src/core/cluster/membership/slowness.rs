@@ -71,6 +71,11 @@ impl Slowness {
         self.0.get(&node).is_some_and(|peer| peer.is_slow)
     }
 
+    /// The median round trip to each member of this site, in milliseconds.
+    pub(super) fn latencies(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.0.iter().map(|(&node, peer)| (node, peer.slowest_ms(SAMPLES / 2)))
+    }
+
     /// The slow members, which include this node if most of its peers say so.
     pub(super) fn members(&self, me: NodeId, now: Mono) -> Vec<NodeId> {
         let complaints = self.0.values().filter(|peer| now < peer.complains_until).count();

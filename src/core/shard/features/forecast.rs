@@ -29,6 +29,8 @@ const CAUSES: [Condition; 6] = [
     Condition::DiskFull,
     Condition::MemoryFull,
 ];
+/// So many of them, at the end, stop only the writes of new values.
+const LACKS_OF_ROOM: usize = 2;
 
 /// Whether a condition holds for one replica. `Stalled` means for longer than a request waits.
 type Statuses<'a> = &'a dyn Fn(NodeId, PartitionId, Condition) -> bool;
@@ -48,6 +50,8 @@ pub(crate) struct Forecast<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shortage {
     pub(crate) partitions: usize,
+    /// Whether no partition at all can serve the request, whatever the causes but a lack of room.
+    pub(crate) is_total: bool,
     /// `None` if too few are reachable.
     pub(crate) cause: Option<Condition>,
     /// Whether only the replicas in this node's site count.
@@ -159,14 +163,18 @@ impl<'a> Forecast<'a> {
             Need::Read(demand) | Need::Write(demand) => demand.is_local(),
             Need::Log => false,
         });
-        let with = |causes: &[Condition]| {
-            let is_short = |id| !needs.iter().all(|&need| self.is_met(need, id, causes));
-            let short = self.layout.partition_ids().filter(|&id| is_used(id) && is_short(id));
-            let (partitions, cause) = (short.count(), causes.last().copied());
-            (partitions > 0).then_some(Shortage { partitions, cause, is_local })
+        let used = || self.layout.partition_ids().filter(|&id| is_used(id));
+        let short = |causes: &[Condition]| {
+            used().filter(|&id| !needs.iter().all(|&need| self.is_met(need, id, causes))).count()
         };
-        with(&CAUSES)?;
-        (0..=CAUSES.len()).find_map(|count| with(&CAUSES[..count]))
+        if short(&CAUSES) == 0 {
+            return None;
+        }
+        let is_total = short(&CAUSES[..CAUSES.len() - LACKS_OF_ROOM]) == used().count();
+        (0..=CAUSES.len()).find_map(|count| {
+            let (partitions, cause) = (short(&CAUSES[..count]), CAUSES[..count].last().copied());
+            (partitions > 0).then_some(Shortage { partitions, is_total, cause, is_local })
+        })
     }
 
     /// Whether a partition can serve a request, if its replicas have no conditions but `causes`.

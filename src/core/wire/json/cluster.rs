@@ -15,7 +15,7 @@ use crate::cluster::{ClockReport, Health, Layout, Phase, late_rollback_warning};
 use crate::hash::BucketId;
 use crate::limits::MEMORY_WARNING_PERCENT;
 use crate::ordering::CollectMap;
-use crate::wire::status::health::ailments;
+use crate::wire::status::health::{ailments, slow_links};
 use crate::wire::status::outages::{fragile_sites, outages};
 use crate::wire::status::{credentials, protocols, replication};
 use crate::wire::{Condition, Facts, Readiness, SiteReport};
@@ -99,6 +99,7 @@ fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
     for (condition, clause) in ailments(facts.view, facts.gauges) {
         notes.push(format!("{clause}; {}", condition.advice(facts.view)));
     }
+    notes.extend(slow_links(facts.view, facts.gauges));
     let fill = figure("memory_fill_percent");
     if fill >= MEMORY_WARNING_PERCENT && figure("memory_full") == 0 {
         notes.push(format!("{fill} % of the memory for keys is in use on this node"));
@@ -140,7 +141,12 @@ fn hint_note(facts: &Facts<'_>) -> Option<String> {
 }
 
 /// STATUS: the cluster as this node sees it.
-pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&Status>) {
+pub(super) fn put_status(
+    out: &mut BytesMut,
+    facts: &Facts<'_>,
+    ring: Option<&Status>,
+    shows_usage: bool,
+) {
     let view = facts.view;
     let (phase, detail) = match &view.phase {
         Phase::Unborn(detail) => ("unborn", Some(detail.as_str())),
@@ -197,7 +203,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
             "skew_ms": clocks.skew_ms,
             "suspect": clocks.is_suspect,
         },
-        "members": members(facts, &clocks),
+        "members": members(facts, &clocks, shows_usage),
         "notes": notes,
         "protocol_mismatch": mismatches.first(),
     });
@@ -288,7 +294,9 @@ fn conversion_notes(layout: &Layout) -> impl Iterator<Item = String> {
     })
 }
 
-fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
+fn members(facts: &Facts<'_>, clocks: &ClockReport, shows_usage: bool) -> Vec<Value> {
+    let usage =
+        |node: &NodeId| facts.gauges.member_usage().get(node).filter(|_| shows_usage).cloned();
     let view = facts.view;
     let owned = |node: NodeId| view.layout.as_deref().map_or(0, |layout| layout.owned_by(node));
     let reported = facts.gauges.member_conditions(view.me);
@@ -308,6 +316,8 @@ fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
         "other_protocol": null,
         "since_ms": facts.started_unix_ms,
         "clock_offset_ms": 0,
+        "latency_ms": null,
+        "usage": usage(&view.me),
         "partitions": owned(view.me),
         "me": true,
     });
@@ -326,6 +336,8 @@ fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
             "other_protocol": protocols::of_member(view, facts.gauges, *id),
             "since_ms": member.since_unix_ms,
             "clock_offset_ms": clocks.offsets.get(id),
+            "latency_ms": clocks.latency_ms(*id),
+            "usage": usage(id),
             "partitions": owned(*id),
             "me": false,
         })

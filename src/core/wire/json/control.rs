@@ -62,6 +62,8 @@ pub(super) const COMMANDS: [&str; 6] = [
 pub enum ControlRequest {
     /// The state of the ring.
     Status,
+    /// The same, once the members have been asked for their usage.
+    Usage,
     /// What the command would do, within this many milliseconds.
     Plan(Command, u32),
     /// To carry out the command within this many milliseconds.
@@ -83,6 +85,7 @@ pub struct ControlCall {
     request: Option<ControlRequest>,
     answer: Option<ControlAnswer>,
     is_status: bool,
+    shows_usage: bool,
     is_dry_run: bool,
 }
 
@@ -99,8 +102,16 @@ struct Arguments {
 }
 
 impl ControlCall {
-    pub(super) fn status() -> Self {
-        Self::new(ControlRequest::Status)
+    pub(super) fn status(line: &Bytes) -> Result<Self, Fault> {
+        #[derive(Deserialize)]
+        struct Options {
+            usage: Option<bool>,
+        }
+        let Options { usage } = serde_json::from_slice(line)
+            .map_err(|error| bad(format!("usage is true or false: {error}")))?;
+        let request =
+            if usage == Some(true) { ControlRequest::Usage } else { ControlRequest::Status };
+        Ok(Self::new(request))
     }
 
     /// Parses a line whose command is one of [`COMMANDS`].
@@ -142,7 +153,8 @@ impl ControlCall {
 
     fn new(request: ControlRequest) -> Self {
         Self {
-            is_status: request == ControlRequest::Status,
+            is_status: matches!(request, ControlRequest::Status | ControlRequest::Usage),
+            shows_usage: request == ControlRequest::Usage,
             is_dry_run: matches!(request, ControlRequest::Plan(..)),
             request: Some(request),
             answer: None,
@@ -165,14 +177,16 @@ impl ControlCall {
     /// Appends the reply. Without a control plane, STATUS shows only what the view holds.
     pub(super) fn put(self, out: &mut BytesMut, facts: &Facts<'_>) {
         match self.answer {
-            Some(ControlAnswer::Status(ring)) => put_status(out, facts, ring.as_ref()),
+            Some(ControlAnswer::Status(ring)) => {
+                put_status(out, facts, ring.as_ref(), self.shows_usage);
+            }
             Some(ControlAnswer::Plan(Ok(plan))) => {
                 let is_applied = !self.is_dry_run && !plan.is_noop;
                 let plan = describe(&plan, facts);
                 put(out, &json!({ "ok": true, "applied": is_applied, "plan": plan }));
             }
             Some(ControlAnswer::Plan(Err(Refusal { code, text }))) => refuse(out, &code, &text),
-            None if self.is_status => put_status(out, facts, None),
+            None if self.is_status => put_status(out, facts, None, false),
             None => refuse(out, CODE_NO_CLUSTER, "this connection has no control plane"),
         }
     }

@@ -266,7 +266,9 @@ impl<'a> Parser<'a> {
             "PING" => Ok(self.immediate(Body::Ping)),
             "INFO" if self.session.access.scope().is_some() => Ok(self.immediate(Body::BriefInfo)),
             "INFO" => Ok(self.immediate(Body::Info)),
-            "STATUS" => Ok(self.immediate(Body::Control(Box::new(ControlCall::status())))),
+            "STATUS" => {
+                Ok(self.immediate(Body::Control(Box::new(ControlCall::status(self.line)?))))
+            }
             "RING" => Ok(self.immediate(Body::Ring)),
             "TOP" => Ok(self.immediate(Body::Top)),
             "KEY_SIZES" => self.key_sizes(),

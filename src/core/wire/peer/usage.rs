@@ -12,14 +12,14 @@ use super::{
 /// More than the longest frame, so that a later version can append figures.
 const BODY_BYTES_MAX: usize = HEADER_BYTES + 1_024;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UsageFrame {
     Request,
     Answer(Usage),
 }
 
 /// What a node stores, and the work that it has done since it started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     pub uptime_ms: u64,
     /// The keys of all buckets; `None` if the shards did not answer.
@@ -32,6 +32,12 @@ pub struct Usage {
     /// The sum of the latencies of the requests.
     pub request_us: u64,
     pub appended_bytes: u64,
+    pub version: String,
+    /// Over the last five to ten seconds.
+    pub requests_per_second: u64,
+    /// The median of the last fsyncs, if there were any.
+    pub fsync_us: Option<u64>,
+    pub disk_free_bytes: Option<u64>,
 }
 
 pub fn encode_usage(frame: &UsageFrame) -> Bytes {

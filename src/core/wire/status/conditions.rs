@@ -16,6 +16,8 @@ pub enum Condition {
     DataOutdated,
     LockOverdue,
     ReloadFailed,
+    Slow,
+    DiskFilling,
 }
 
 /// A set of conditions, one bit each.
@@ -24,7 +26,7 @@ pub struct Conditions(pub u16);
 
 impl Condition {
     /// The worst comes first.
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::ShardStuck,
         Self::DiskStalled,
         Self::DiskFull,
@@ -34,6 +36,8 @@ impl Condition {
         Self::DiskSlow,
         Self::LogStalled,
         Self::LockOverdue,
+        Self::Slow,
+        Self::DiskFilling,
         Self::ReloadFailed,
     ];
 
@@ -50,6 +54,8 @@ impl Condition {
             Self::DataOutdated => "data_outdated",
             Self::LockOverdue => "lock_overdue",
             Self::ReloadFailed => "reload_failed",
+            Self::Slow => "slow",
+            Self::DiskFilling => "disk_filling",
         }
     }
 
@@ -66,6 +72,8 @@ impl Condition {
             Self::DataOutdated => ("the data directory is an old copy", "no write is led"),
             Self::LockOverdue => ("a transaction's lock is overdue", "requests for its keys wait"),
             Self::ReloadFailed => ("a reload has failed", "changed files do not fully apply"),
+            Self::Slow => ("answers are slow", "requests are delayed"),
+            Self::DiskFilling => ("the disk is nearly full", "new values may soon be refused"),
         };
         format!("{cause} on {place}, so {effect} there")
     }
@@ -73,11 +81,12 @@ impl Condition {
     /// What an operator can do.
     pub fn advice(self, view: &View) -> &'static str {
         match self {
-            Self::DiskFull => "free some disk space or delete keys",
+            Self::DiskFull | Self::DiskFilling => "free some disk space or delete keys",
             Self::OutOfMemory => "delete keys, give them a TTL, or raise memory_bytes",
             Self::DiskStalled | Self::DiskSlow => "check the disk",
             Self::ShardStuck | Self::DataOutdated => "restart the node",
             Self::ClockWrong => "correct the clock",
+            Self::Slow => "check that node's CPU and network",
             // A replica that was restored, or is behind, may need an absent one before it can vote.
             Self::LogStalled if view.members.values().any(|member| !member.reachable) => {
                 "start or remove the nodes that cannot be reached"
@@ -103,6 +112,8 @@ impl Condition {
             Self::DataOutdated => "no replica is outdated any more",
             Self::LockOverdue => "no lock is overdue any more",
             Self::ReloadFailed => "every file is loaded again",
+            Self::Slow => "answers are no longer slow",
+            Self::DiskFilling => "the disk is no longer nearly full",
         }
     }
 
@@ -114,7 +125,12 @@ impl Condition {
             Self::DiskStalled | Self::ShardStuck => Some(ReplicaCondition::Stalled),
             Self::ClockWrong => Some(ReplicaCondition::SuspectClock),
             Self::DataOutdated => Some(ReplicaCondition::Outdated),
-            Self::DiskSlow | Self::LogStalled | Self::LockOverdue | Self::ReloadFailed => None,
+            Self::DiskSlow
+            | Self::LogStalled
+            | Self::LockOverdue
+            | Self::ReloadFailed
+            | Self::Slow
+            | Self::DiskFilling => None,
         }
     }
 
@@ -131,6 +147,8 @@ impl Condition {
             Self::DataOutdated => 128,
             Self::LockOverdue => 256,
             Self::ReloadFailed => 512,
+            Self::Slow => 1_024,
+            Self::DiskFilling => 2_048,
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Which requests through this node fail, in words. The shards' [`Forecast`] decides that from the
 //! status of the replicas; this adds what only the coordinator knows about itself.
 //!
-//! A failure makes the node unready, unless a load balancer would do harm by avoiding the node. So
-//! it stays ready while replicas are full, because it serves the deletes that make room. It also
-//! does if a failure concerns only one bucket's own level, a conversion of another bucket than
-//! `default`, or the logs in a cluster whose default level is `local`. If the default level is
-//! `available`, the node is ready while it serves that level.
+//! A failure makes the node unready only if it can serve no key, or if another node would do better.
+//! Otherwise every node could fail its check at once, and a load balancer would turn a partial
+//! outage into a total one. So it stays ready while some partitions have a quorum, while a bucket is
+//! paused, and while replicas are full, because it serves the deletes that make room. Where the
+//! default level is `local` or `available`, it is ready while it serves that level.
 
 use std::collections::BTreeMap;
 
@@ -84,6 +84,12 @@ impl Evidence<'_> {
         self.conditions.get(&self.view.me).is_some_and(|it| it.has(condition))
     }
 
+    /// Whether a condition holds here, but not on every member that this node reaches.
+    fn is_worse_here(&self, condition: Condition) -> bool {
+        let has = |node| self.conditions.get(node).is_some_and(|it| it.has(condition));
+        has(&self.view.me) && self.view.members.iter().any(|(node, it)| it.reachable && !has(node))
+    }
+
     fn holds_anywhere(&self, condition: Condition) -> bool {
         self.conditions.values().any(|it| it.has(condition))
     }
@@ -103,10 +109,10 @@ impl Evidence<'_> {
         self.layout.buckets.policy_in_effect(BucketId::default()).level
     }
 
-    /// Whether the default bucket does without majorities, and every key of it can be served.
+    /// Whether the default bucket does without majorities, and some keys of it can be served.
     fn serves_available(&mut self) -> bool {
         self.default_level() == Consistency::Available
-            && self.forecast.of_bucket(BucketId::default()).is_none()
+            && self.forecast.of_bucket(BucketId::default()).is_none_or(|it| !it.is_total)
     }
 
     fn majorities(&self, is_available: bool) -> Option<Failure> {
@@ -117,7 +123,7 @@ impl Evidence<'_> {
             (false, true) => "requests at level local",
             (false, false) => QUORUM_REQUESTS,
         };
-        let is_unready = !lacks_room(shortage) && !is_available;
+        let is_unready = shortage.is_total && !is_available;
         Some(Failure::new(requests, &self.describe(shortage), is_unready))
     }
 
@@ -134,10 +140,10 @@ impl Evidence<'_> {
         let (reason, is_unready) = match self.forecast.of_logs() {
             // A site is meant to go on while it is cut off. `outages.rs` reports that.
             Some(Shortage { cause: None, .. }) if is_local => return None,
-            Some(shortage) => (self.describe(shortage), !lacks_room(shortage)),
+            Some(shortage) => (self.describe(shortage), shortage.is_total),
             None if self.holds_anywhere(Condition::LogStalled) => (
                 String::from("the log of a partition does not answer"),
-                self.holds_here(Condition::LogStalled),
+                self.is_worse_here(Condition::LogStalled),
             ),
             None => return None,
         };
@@ -171,7 +177,7 @@ impl Evidence<'_> {
             Some(_) => "a conversion has paused the bucket",
             None => "a change of policy has closed the bucket",
         };
-        Some(Failure::new(&requests, reason, id == BucketId::default()))
+        Some(Failure::new(&requests, reason, false))
     }
 
     fn describe(&self, shortage: Shortage) -> String {

@@ -2,9 +2,12 @@
 
 use std::collections::VecDeque;
 
+use crate::ordering::OrderBy;
 use crate::time::Mono;
 
 const KEPT_MAX: usize = 256;
+/// So many fsyncs tell how long one usually takes.
+const USUAL_COUNT: usize = 15;
 /// The end of an fsync that has not returned.
 const OPEN: Mono = Mono(u64::MAX);
 /// A disk is judged by at least so many fsyncs, because a pause of the process prolongs one.
@@ -40,6 +43,14 @@ impl Fsyncs {
         let ended = all.iter().rev().filter(|it| it.1 != OPEN);
         let streak = ended.map(|(began, ended)| ended.ms_since(*began)).take_while(|&it| it >= ms);
         is_recent && streak.clone().count() >= STREAK_MIN && streak.sum::<u64>() >= STREAK_MS_MIN
+    }
+
+    /// The median duration of the last few, in microseconds.
+    pub fn usual_us(&self) -> Option<u64> {
+        let ended = self.0.iter().rev().filter(|it| it.1 != OPEN).take(USUAL_COUNT);
+        let mut durations: Vec<u64> = ended.map(|it| it.1.0.saturating_sub(it.0.0)).collect();
+        durations.order_by(Ord::cmp);
+        durations.get(durations.len() / 2).copied()
     }
 
     /// The microseconds that a write between these times has waited for the disk: for the fsync

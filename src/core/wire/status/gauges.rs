@@ -17,6 +17,7 @@ use crate::redis::notifications::EventFlags;
 use crate::shard::{HintsHeld, ShardId, SiteLag, SiteLags};
 use crate::time::{ClockRange, ClusterTime, MedianClock, Now};
 use crate::wire::diagnostics::{Activity, SlowLog};
+use crate::wire::peer::Usage;
 use crate::wire::search::IndexGauges;
 use crate::wire::stats::{CommandStats, RequestCounters, Traffic};
 use crate::wire::{Condition, Conditions, Discovery, SiteTraffic, SlowLogSettings, check};
@@ -100,6 +101,8 @@ pub struct Gauges {
     conditions: AtomicU16,
     /// The conditions that other members have reported over links that are still up.
     member_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
+    /// What the members answered when they were last asked.
+    member_usage: Mutex<BTreeMap<NodeId, Usage>>,
     /// The peers that were recently found to speak another protocol, by cluster address.
     pub(super) protocol_mismatches: Mutex<BTreeMap<String, ProtocolMismatch>>,
     /// The state of the search index.
@@ -158,7 +161,7 @@ impl Gauges {
         total
     }
 
-    pub(in crate::wire) fn process(&self) -> Process {
+    pub fn process(&self) -> Process {
         *self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -299,6 +302,10 @@ impl Gauges {
     /// Publishes the conditions of the other members.
     pub fn set_member_conditions(&self, members: BTreeMap<NodeId, Conditions>) {
         *self.member_conditions.lock().unwrap_or_else(PoisonError::into_inner) = members;
+    }
+
+    pub fn member_usage(&self) -> MutexGuard<'_, BTreeMap<NodeId, Usage>> {
+        self.member_usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Publishes what the node knows about the primary, and returns what it knew before.

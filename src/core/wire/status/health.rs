@@ -52,6 +52,7 @@ impl Readiness {
         let absent = absent_members(view);
         let worst = mismatch.or_else(|| waiting_restore(ring?));
         let worst = worst.or_else(|| ailments(view, gauges).next().map(|(_, sentence)| sentence));
+        let worst = worst.or_else(|| slow_links(view, gauges));
         let worst = worst.or_else(|| skewed_clock(view, gauges)).or_else(|| late_rollback(ring?));
         let worst = worst.or_else(|| undecided_change(ring?));
         if let Some(failure) = Failure::worst(view, layout, gauges, ring) {
@@ -100,6 +101,22 @@ impl Readiness {
     /// Whether the summary or the outages of the sites say that some requests fail.
     pub fn expects_failures(&self) -> bool {
         self.failure.is_some() || self.is_cut_off
+    }
+
+    /// Why no node should be stopped now, without names or addresses; `None` if one may be.
+    pub fn rollout_obstacle(self, view: &View, ring: Option<&Status>) -> Option<String> {
+        let is_everyone_up = view.members.values().all(|member| member.reachable);
+        let why = match ring.zip(view.layout.as_deref()) {
+            Some(_) if !is_everyone_up => Some("a member is unreachable"),
+            Some((ring, _)) if !ring.is_settled => {
+                Some("the ring is changing, or a member is catching up")
+            }
+            Some((ring, layout)) if usize::from(ring.copies) >= smallest_replica_set(layout) => {
+                None
+            }
+            Some(_) | None => Some("some keys lack a copy"),
+        };
+        self.failure.or_else(|| why.map(String::from))
     }
 
     /// `healthy`, `degraded` or `unavailable`.
@@ -165,6 +182,16 @@ pub(in crate::wire) fn ailments(
         let place = name_nodes(affected.filter_map(|(node, _)| name(node)).collect())?;
         Some((condition, condition.describe(&place)))
     })
+}
+
+/// Names the members that are slow for this node, but not for most of the others.
+pub(in crate::wire) fn slow_links(view: &View, gauges: &Gauges) -> Option<String> {
+    let (clocks, conditions) = (gauges.clocks(), gauges.member_conditions(view.me));
+    let is_slow_for_all = |node| conditions.get(node).is_some_and(|it| it.has(Condition::Slow));
+    let slow =
+        view.members.iter().filter(|&(node, _)| clocks.is_slow(*node) && !is_slow_for_all(node));
+    let place = name_nodes(slow.map(|(_, member)| member.name.as_str()).collect())?;
+    Some(format!("the link from this node to {place} is slow"))
 }
 
 /// "node n1", "nodes n1 and n2" or "5 nodes"; `None` without any name.
@@ -302,8 +329,23 @@ mod tests {
         assert_eq!(verdict(&[(1, Condition::LockOverdue)]), ("degraded", true));
         assert_eq!(verdict(&[(2, LogStalled)]), ("degraded", true));
         assert_eq!(verdict(&[(1, LogStalled)]), ("unavailable", true));
+        assert_eq!(verdict(&[1, 2, 3].map(|it| (it, LogStalled))), ("degraded", true));
         let summary = judge(&[(1, DiskFull), (2, DiskFull)], None).summary;
         assert!(summary.contains("with room; the disk is full on nodes n1 and n2"), "{summary}");
+    }
+
+    #[test]
+    fn a_slow_link_is_told_from_a_slow_node() {
+        let (gauges, mut clocks) = (Gauges::default(), crate::cluster::ClockReport::default());
+        clocks.round_trips.slow.push(node(2));
+        gauges.set_clocks(clocks);
+        let summary = || Readiness::of(&view_of(3), &gauges, None).summary;
+        assert_eq!(
+            summary(),
+            "All 3 nodes are up, but the link from this node to node n2 is slow."
+        );
+        gauges.set_member_conditions([(node(2), Conditions(0).with(Condition::Slow, true))].into());
+        assert!(summary().contains("but answers are slow on node n2"), "{}", summary());
     }
 
     #[test]
@@ -351,8 +393,10 @@ mod tests {
     #[test]
     fn a_rebuild_and_a_hung_disk_together_stop_the_partition_that_they_share() {
         let ring = Status { not_serving: [(PartitionId(1), node(2))].into(), ..Status::default() };
-        assert!(judge(&[(2, Condition::DiskStalled)], Some(&ring)).is_ready());
-        let obstacle = judge(&[(3, Condition::DiskStalled)], Some(&ring)).obstacle;
-        assert_eq!(obstacle.as_deref(), Some("1 of 4 partitions have no quorum that responds"));
+        assert_eq!(judge(&[(2, Condition::DiskStalled)], Some(&ring)).failure, None);
+        let Readiness { obstacle, failure, .. } =
+            judge(&[(3, Condition::DiskStalled)], Some(&ring));
+        assert_eq!(failure.as_deref(), Some("1 of 4 partitions have no quorum that responds"));
+        assert_eq!(obstacle, None, "the other three are served");
     }
 }

@@ -2,16 +2,14 @@
 
 use axum::Json;
 use peerage_core::api::Role;
-use peerage_core::wire::peer;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::{NoFields, Parameters};
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
-use crate::usage;
 
-#[derive(Deserialize, IntoParams)]
+#[derive(Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ClusterOptions {
     /// Ask each member for its `usage`, which takes up to a second.
@@ -23,7 +21,7 @@ pub(super) struct ClusterOptions {
 pub(super) struct Cluster {
     /// The node that answers.
     node: String,
-    /// Whether it can serve quorum requests, as `/health/ready` says.
+    /// Whether it is worth sending requests to, as `/health/ready` says.
     ready: bool,
     /// Why some requests fail, if any do. The node may be ready nevertheless.
     failure: Option<String>,
@@ -79,10 +77,12 @@ struct Member {
     since_ms: u64,
     /// `alive`, `suspect`, `down` or `left`.
     health: String,
-    /// What is wrong with it: `disk_full`, `out_of_memory`, `disk_stalled`, `disk_slow`,
-    /// `shard_stuck`, `clock_wrong`, `log_stalled`, `lock_overdue`, `data_outdated` or
-    /// `reload_failed`.
+    /// What is wrong with it: `disk_full`, `disk_filling`, `out_of_memory`, `disk_stalled`,
+    /// `disk_slow`, `slow`, `shard_stuck`, `clock_wrong`, `log_stalled`, `lock_overdue`,
+    /// `data_outdated` or `reload_failed`.
     conditions: Vec<String>,
+    /// The usual round trip from the node that answers.
+    latency_ms: Option<u64>,
     site: Option<String>,
     zone: Option<String>,
     /// `owner`, `standby`, `queued`, `joining` or `leaving`.
@@ -119,6 +119,12 @@ struct Usage {
     request_us: u64,
     /// The bytes that it has appended to its log.
     appended_bytes: u64,
+    version: String,
+    /// Over the last five to ten seconds.
+    requests_per_second: u64,
+    /// The median of its last fsyncs.
+    fsync_us: Option<u64>,
+    disk_free_bytes: Option<u64>,
 }
 
 /// A group of members with its own replication factor.
@@ -208,16 +214,7 @@ pub(super) async fn cluster(
     caller: Caller,
     Parameters(options): Parameters<ClusterOptions>,
 ) -> Result<Json<Cluster>, Problem> {
-    let mut cluster: Cluster = caller.run("STATUS", NoFields {}).await?;
-    if options.usage == Some(true) {
-        for (node, usage) in usage::of_members(&caller.shared).await {
-            let id = node.to_string();
-            if let Some(member) = cluster.members.iter_mut().find(|member| member.id == id) {
-                member.usage = Some(usage.into());
-            }
-        }
-    }
-    Ok(Json(cluster))
+    caller.run("STATUS", options).await.map(Json)
 }
 
 /// Show the replica set of each partition
@@ -237,20 +234,4 @@ pub(super) async fn access(caller: Caller) -> Json<Access> {
         text: scope.to_string(),
     });
     Json(Access { tokens: caller.shared.security.tokens.is_some(), role, scope })
-}
-
-impl From<peer::Usage> for Usage {
-    fn from(usage: peer::Usage) -> Self {
-        Self {
-            uptime_ms: usage.uptime_ms,
-            keys: usage.keys,
-            memory_bytes: usage.memory_bytes,
-            memory_budget_bytes: usage.memory_budget_bytes,
-            disk_bytes: usage.disk_bytes,
-            requests: usage.requests,
-            errors: usage.errors,
-            request_us: usage.request_us,
-            appended_bytes: usage.appended_bytes,
-        }
-    }
 }

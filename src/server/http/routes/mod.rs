@@ -49,6 +49,7 @@ pub(super) use changes::EVENT_STREAM;
         cluster::access,
         monitoring::live,
         monitoring::ready,
+        monitoring::rollout,
         monitoring::metrics,
         document,
     ),
@@ -85,6 +86,7 @@ pub(super) fn router(app: Arc<App>) -> Router {
         .route("/v1/access", get(cluster::access))
         .route("/health/live", get(monitoring::live))
         .route("/health/ready", get(monitoring::ready))
+        .route("/health/rollout", get(monitoring::rollout))
         .route("/metrics", get(monitoring::metrics))
         .route("/openapi.json", get(document))
         .merge(console::router())

@@ -21,7 +21,7 @@ use crate::metrics::scrape;
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct Probe {
-    /// `live` or `ready`.
+    /// `live`, `ready` or `complete`.
     status: &'static str,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Probe {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ReadyOptions {
-    /// Also fail while this node joins, leaves, rebuilds or catches up, so that a rollout waits.
+    /// Also fail while this node joins, leaves, rebuilds or catches up, unless requests fail anyway.
     stable: Option<bool>,
     /// Also fail while any requests do, as on full disks. `peerage status --check` does the same.
     strict: Option<bool>,
@@ -50,9 +50,9 @@ pub(super) async fn live(State(app): State<Arc<App>>) -> Result<Json<Probe>, Pro
     Ok(Json(Probe { status: "live" }))
 }
 
-/// Check that the node can serve quorum requests for every key; 503 if not
+/// Check that the node is worth sending requests to; 503 if not
 #[utoipa::path(get, path = "/health/ready", tag = "node", params(ReadyOptions),
-    responses((status = 200, description = "It can", body = Probe)))]
+    responses((status = 200, description = "It is", body = Probe)))]
 pub(super) async fn ready(
     State(app): State<Arc<App>>,
     Parameters(options): Parameters<ReadyOptions>,
@@ -63,14 +63,29 @@ pub(super) async fn ready(
     let has_cluster = view.layout.is_some() || matches!(view.phase, Phase::Upgrading(_));
     let code = if has_cluster { "unavailable" } else { "no_cluster" };
     let readiness = Readiness::of(&view, &shared.stats.gauges, ring.as_ref());
+    // In an outage, all nodes that are left could be waiting for the absent ones.
+    let ring = ring.filter(|_| options.stable == Some(true) && readiness.failure.is_none());
     let obstacle =
         if options.strict == Some(true) { readiness.failure } else { readiness.obstacle };
-    let ring = ring.filter(|_| options.stable == Some(true));
     let is_stalled = ring.is_some() && shared.stats.gauges.conditions().has(Condition::DiskStalled);
     let stall = is_stalled.then(|| String::from("the disk of this node is stalled"));
     match obstacle.or(stall).or_else(|| transition(&view, &ring?)) {
         None => Ok(Json(Probe { status: "ready" })),
         Some(obstacle) => Err(Problem::refusal(code, obstacle)),
+    }
+}
+
+/// Check that every member is up and every copy is complete, so that one node may stop; 503 if not
+#[utoipa::path(get, path = "/health/rollout", tag = "node",
+    responses((status = 200, description = "One may", body = Probe)))]
+pub(super) async fn rollout(State(app): State<Arc<App>>) -> Result<Json<Probe>, Problem> {
+    let ring = app.ring_status().await?;
+    let shared = &app.backend()?.shared;
+    let view = shared.view.borrow().clone();
+    let readiness = Readiness::of(&view, &shared.stats.gauges, ring.as_ref());
+    match readiness.rollout_obstacle(&view, ring.as_ref()) {
+        None => Ok(Json(Probe { status: "complete" })),
+        Some(obstacle) => Err(Problem::refusal("unavailable", obstacle)),
     }
 }
 
