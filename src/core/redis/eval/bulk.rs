@@ -20,6 +20,8 @@ const WRITE_COPIES: usize = 6;
 const MEMORY_SHARE: usize = 2;
 /// A script holds what it returns or writes twice: in Lua, and outside.
 const SCRIPT_COPIES: usize = 2;
+/// Tests give a node less memory for data than an empty Lua state takes.
+const SCRIPT_BYTES_MIN: usize = 4 * 1024 * 1024;
 
 /// What one run may read in bulk, and what it has read.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +75,8 @@ impl BulkBudget {
 
     /// The memory that a script may allocate, in bytes.
     pub(crate) fn script_bytes(&self) -> usize {
-        SCRIPT_MEMORY_BYTES_MAX.min(self.memory / MEMORY_SHARE / SCRIPT_COPIES)
+        (self.memory / MEMORY_SHARE / SCRIPT_COPIES)
+            .clamp(SCRIPT_BYTES_MIN, SCRIPT_MEMORY_BYTES_MAX)
     }
 
     fn check_memory(&self, needed: usize) -> Result<(), Fault> {

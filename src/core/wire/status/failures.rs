@@ -1,11 +1,11 @@
 //! Which requests through this node fail, in words. The shards' [`Forecast`] decides that from the
 //! status of the replicas; this adds what only the coordinator knows about itself.
 //!
-//! A failure makes the node unready only if it can serve no key, or if another node would do better.
-//! Otherwise every node could fail its check at once, and a load balancer would turn a partial
-//! outage into a total one. So it stays ready while some partitions have a quorum, while a bucket is
-//! paused, and while replicas are full, because it serves the deletes that make room. Where the
-//! default level is `local` or `available`, it is ready while it serves that level.
+//! A failure makes the node unready only if it can serve no key, or if another node would do
+//! better. Otherwise every node could fail its check at once, and a load balancer would turn a
+//! partial outage into a total one. So it stays ready while some partitions have a quorum, while a
+//! bucket is paused, and while replicas are full, because it serves the deletes that make room.
+//! Where the default level is `local` or `available`, it is ready while it serves that level.
 
 use std::collections::BTreeMap;
 

@@ -29,7 +29,7 @@ pub(super) struct Probe {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ReadyOptions {
-    /// Also fail while this node joins, leaves, rebuilds or catches up, unless requests fail anyway.
+    /// Also fail while this node joins, leaves, rebuilds or catches up, except in an outage.
     stable: Option<bool>,
     /// Also fail while any requests do, as on full disks. `peerage status --check` does the same.
     strict: Option<bool>,

@@ -117,7 +117,7 @@ fn no_way_of_catching_errors_survives_an_abort() {
 
 #[test]
 fn a_script_gets_a_quarter_of_a_small_node() {
-    let source = "local t = {} for i = 1, 3 do t[i] = string.rep(i, 400000) end return #t";
+    let source = "local t = {} for i = 1, 3 do t[i] = string.rep(i, 2000000) end return #t";
     let on = |memory| {
         super::run_on(
             crate::redis::eval::BulkBudget::new(memory, true),
@@ -126,8 +126,8 @@ fn a_script_gets_a_quarter_of_a_small_node() {
             &[],
         )
     };
-    assert!(on(4_000_000).is_aborted_for("1000000 bytes of memory, all that memory_bytes allows"));
-    assert_eq!(on(16_000_000).text(), "3");
+    assert!(on(20_000_000).is_aborted_for("5000000 bytes of memory, all that memory_bytes allows"));
+    assert_eq!(on(80_000_000).text(), "3");
 }
 
 #[test]

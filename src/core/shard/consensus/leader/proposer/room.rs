@@ -118,8 +118,8 @@ impl Term {
         self.full(env, node).is_some()
     }
 
-    /// Goes by a replica's answer if that is recent, and otherwise by gossip, because idle logs hear
-    /// nothing. A lone leader sends itself no messages.
+    /// Goes by a replica's answer if that is recent, and otherwise by gossip, because idle logs
+    /// hear nothing. A lone leader sends itself no messages.
     fn full(&self, env: &Env<'_, '_>, node: NodeId) -> Option<Resource> {
         if node == env.me {
             env.full()
