@@ -18,14 +18,12 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
 
-class Console(Case):
+class ConsoleCase(Case):
+    """A browser, and the steps of a user. A subclass sets `first` to the node that it opens."""
+
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.nodes = cls.cluster(3, "--sync-bytes-per-s", "64KiB")
-        cls.first = cls.nodes[0]
-        for node in cls.nodes:
-            cli("bucket", "set", "default", "--search", "text", "--addr", node.addr)
         cls.browser = start_browser()
         cls.addClassCleanup(cls.browser.quit)
 
@@ -65,7 +63,7 @@ class Console(Case):
 
     def fill(self, *texts):
         """Replaces what the boxes of the open dialog hold."""
-        boxes = "dialog :is(textarea, input:not([type=checkbox]))"
+        boxes = "dialog :is(textarea, input:not([type=checkbox], [type=file]))"
         for box, text in zip(self.browser.find_elements(By.CSS_SELECTOR, boxes), texts):
             box.clear()
             box.send_keys(text)
@@ -93,6 +91,16 @@ class Console(Case):
     def shoot(self, name):
         if folder := os.environ.get("SCREENSHOTS"):
             self.browser.save_screenshot(str(Path(folder) / f"{name}.png"))
+
+
+class Console(ConsoleCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.nodes = cls.cluster(3, "--sync-bytes-per-s", "64KiB")
+        cls.first = cls.nodes[0]
+        for node in cls.nodes:
+            cli("bucket", "set", "default", "--search", "text", "--addr", node.addr)
 
     def test_it_shows_health_rates_and_a_killed_node(self):
         self.open()
@@ -432,8 +440,8 @@ class Console(Case):
         self.assertNotIn("db15", self.texts("#databases b"))
         self.shoot("databases")
         self.search("user:*:n?me")
-        self.see("#keys a", "user")
-        self.assertEqual(sorted(self.texts("#keys a")), ["user:1:name", "user:22:name"])
+        self.see("#matches a", "user")
+        self.assertEqual(sorted(self.texts("#matches a")), ["user:1:name", "user:22:name"])
         self.submit("#create", "user:1:name", "other", outcome="exists already")
         self.find("#type").send_keys("hash")
         self.fill("user:3", "name", "Joan")
@@ -442,6 +450,59 @@ class Console(Case):
         self.see("#elements", "Joan")
         self.assertEqual(client.hgetall("user:3"), {b"name": b"Joan"})
         self.assertEqual(client.get("user:1:name"), b"Ada")
+
+    def test_a_name_with_wildcards_is_searched_as_it_is_written(self):
+        self.redis(db=8).mset({"row[1]": "v", "row1": "v", "a*b": "v", "axb": "v"})
+        self.open("keys?bucket=db8")
+        self.see("#keys a", "row1")
+        for name, matches in (("row[1]", ["row1"]), ("a*b", ["a*b", "axb"])):
+            self.search(name)
+            self.see("#matches button", "Search by pattern")
+            self.assertEqual(self.texts("a.key"), [name])
+            self.find("#matches button").click()
+            self.see("#matches a", "")
+            self.assertEqual(sorted(self.texts("#matches a")), matches)
+        self.shoot("pattern")
+
+    def test_the_list_of_conflicts_follows_the_bucket(self):
+        def put(key, query):
+            target = f"/v1/kv/db9/{key}?level=all&timeout_ms=30000{query}"
+            self.assertEqual(self.first.request("PUT", target, "v").status, 204)
+
+        for _ in range(2):
+            put("resolved", "&context=")
+        self.open("conflicts?bucket=db9")
+        self.see("#conflicts a", "resolved")
+        put("resolved", "")
+        for _ in range(2):
+            put("new", "&context=")
+        wait_for("the new list", lambda: self.texts("#conflicts a") == ["new"])
+
+    def test_it_shows_the_figures_that_a_member_reports(self):
+        script = """
+            const [original, members] = [fetch, arguments[0]];
+            window.fetch = async (url, options) => {
+              const response = await original(url, options);
+              if (!url.startsWith("v1/cluster")) return response;
+              const cluster = await response.json();
+              for (const member of cluster.members) {
+                const { latency_ms, version, fsync_us, disk_free_bytes } = members[member.name];
+                member.latency_ms = latency_ms;
+                Object.assign(member.usage ?? {}, { version, fsync_us, disk_free_bytes });
+              }
+              return Response.json(cluster);
+            };"""
+        usage = {"version": "9.8.7", "fsync_us": 1250, "disk_free_bytes": 3 << 30}
+        nulls = dict.fromkeys(usage)
+        members = {"n1": {"latency_ms": 0, **usage}, "n2": {"latency_ms": 160, **nulls}, "n3": {}}
+        self.open()
+        self.browser.execute_script(script, members)
+        self.see("#nodes", "9.8.7")
+        self.shoot("figures")
+        self.assertEqual(self.texts("#nodes td:nth-child(6)"), ["<1 ms", "160 ms", "\u2013"])
+        self.assertEqual(self.texts("#nodes td:nth-child(7)"), ["9.8.7", "\u2013", "\u2013"])
+        self.assertEqual(self.texts("#usage td:nth-child(4) small"), ["3.0 GiB free"])
+        self.assertEqual(self.texts("#usage td:nth-child(5)")[:2], ["1.25 ms", "\u2013"])
 
     def test_it_finds_a_value(self):
         self.first.put("note:1", "Caf\u00e9 \U0001f98a: a quick fox jumps over the dog".encode())
@@ -532,7 +593,9 @@ class Console(Case):
         self.open("conflicts", node)
         self.see("h2", "Sign in")
         self.shoot("sign-in")
-        self.find("#token").send_keys(tokens["read"], Keys.ENTER)
+        self.find("#token").send_keys("my\u2019token", Keys.ENTER)
+        self.see(".notice", "The token has a character that no token has")
+        self.find("#token").send_keys(f"\u201c{tokens['read']}\u201d ", Keys.ENTER)
         self.find("#conflicts a.key").click()
         self.see("main", "needs a token with the write role")
         self.assertEqual(self.texts("main button"), [])

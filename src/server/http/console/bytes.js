@@ -10,10 +10,43 @@ const INVISIBLE = /^ | $|(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]/gu;
 /** Deeper JSON is shown as it is, because its indentation would grow quadratically. */
 const JSON_DEPTH_MAX = 40;
 
-export const arrayOf = (bytes) => Uint8Array.from(bytes, (it) => it.charCodeAt(0));
+/** Browsers limit the number of arguments of a call. */
+const ARGUMENTS_MAX = 8192;
+const CHARACTER_BYTES_MAX = 4;
 
-export const bytesOf = (text) =>
-  Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
+export function arrayOf(bytes) {
+  const array = new Uint8Array(bytes.length);
+  for (let index = 0; index < bytes.length; index++) array[index] = bytes.charCodeAt(index);
+  return array;
+}
+
+export function bytesOfArray(array) {
+  const pieces = [];
+  for (let start = 0; start < array.length; start += ARGUMENTS_MAX) {
+    pieces.push(String.fromCharCode.apply(null, array.subarray(start, start + ARGUMENTS_MAX)));
+  }
+  return pieces.join("");
+}
+
+export const bytesOf = (text) => bytesOfArray(new TextEncoder().encode(text));
+
+/** The first offset from `offset` on that is not within a UTF-8 character. */
+function boundary(bytes, offset) {
+  const following = bytes.slice(offset, offset + CHARACTER_BYTES_MAX - 1);
+  return offset + following.match(/^[\x80-\xbf]*/)[0].length;
+}
+
+/** Divides the bytes into parts of about `length`, without dividing a character. */
+export function partsOf(bytes, length) {
+  const parts = [];
+  let start = 0;
+  do {
+    const end = boundary(bytes, start + length);
+    parts.push(bytes.slice(start, end));
+    start = end;
+  } while (start < bytes.length);
+  return parts;
+}
 
 /** The bytes as text, or null if they are not UTF-8. */
 export function textOf(bytes) {
@@ -48,12 +81,26 @@ export function unescaped(text) {
 export const isPlain = (bytes, isName) =>
   textOf(bytes)?.search(isName ? INVISIBLE : CONTROLS) === -1;
 
-export const clipped = (text, limit) =>
-  (text.length > limit ? `${text.slice(0, limit)}\u2026` : text);
+const clipped = (text, limit) => (text.length > limit ? `${text.slice(0, limit)}\u2026` : text);
 
-/** The start of a value for display. */
-export const printable = (bytes, limit) =>
-  clipped(isPlain(bytes) ? textOf(bytes) : escaped(bytes), limit);
+/** Enough bytes for more than `limit` characters. */
+const head = (bytes, limit) => bytes.slice(0, boundary(bytes, (limit + 1) * CHARACTER_BYTES_MAX));
+
+/** The start of a value for display. Its cost does not depend on the rest. */
+export function printable(bytes, limit = Infinity) {
+  const start = head(bytes, limit);
+  return clipped(isPlain(start) ? textOf(start) : escaped(start), limit);
+}
+
+/** The start of the name of a field or member for display. */
+export const printableName = (bytes, limit) => clipped(escaped(head(bytes, limit), true), limit);
+
+/** The start of a value in base64, on one line. */
+export function excerpt(base64, limit) {
+  // Four digits of base64 hold three bytes, so these hold more than `head` takes.
+  const start = atob(base64.slice(0, 4 * (limit + 1) * CHARACTER_BYTES_MAX));
+  return printable(start, limit).replace(/\s+/g, " ");
+}
 
 export const keyName = (bytes) => escaped(bytes, true) || "(the empty key)";
 

@@ -1,8 +1,8 @@
 // The live list of changes: the newest events of a bucket's change feed.
 
-import { keyLink, post } from "./api.js";
-import { bytesOf, keyName, printable } from "./bytes.js";
-import { badge, card, counted, empty, h, notice, show, table } from "./dom.js";
+import { chosenLevel, keyLink, post } from "./api.js";
+import { bytesOf, excerpt, keyName } from "./bytes.js";
+import { badge, card, counted, empty, h, notice, show, sleep, table } from "./dom.js";
 
 const ROWS_MAX = 200;
 const PREVIEW_CHARACTERS = 120;
@@ -12,8 +12,6 @@ const PAUSE_MS = 200;
 const RETRY_MS = 2000;
 const TONES = new Map([["set", "good"], ["delete", "bad"]]);
 
-const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-
 function row(bucket, { event, key, value, type, length }) {
   const start = [new Date().toLocaleTimeString(undefined, { hour12: false }),
     badge(TONES.get(event) ?? "warn", event)];
@@ -21,7 +19,7 @@ function row(bucket, { event, key, value, type, length }) {
   const link = h("a", { class: "key", href: keyLink(bucket, atob(key)) }, keyName(atob(key)));
   if (event !== "set") return [...start, link, "", ""];
   const preview = length === undefined
-    ? printable(atob(value), PREVIEW_CHARACTERS).replace(/\s+/g, " ") : counted(length, "element");
+    ? excerpt(value, PREVIEW_CHARACTERS) : counted(length, "element");
   return [...start, link, h("small", {}, type ?? "string"),
     h("span", { class: "preview" }, preview)];
 }
@@ -47,7 +45,8 @@ export async function changesPage(root, { bucket, parameters }) {
         h("button", { id: "pause", type: "button", onclick }, "Pause"))),
     card("Live", `the newest ${ROWS_MAX} first; states in between may be skipped`, status, list));
 
-  const options = { bucket, prefix: btoa(bytesOf(prefix)), encoding: "base64" };
+  const options =
+    { bucket, prefix: btoa(bytesOf(prefix)), level: chosenLevel(), encoding: "base64" };
   let [rows, cursor] = [[], undefined];
   for (; root.isConnected; await sleep(PAUSE_MS)) {
     if (isPaused) continue;

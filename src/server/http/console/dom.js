@@ -40,37 +40,75 @@ export function table(headings, rows) {
   return h("div", { class: "scroll" }, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
 }
 
+/** Shows the content unless the element has the same, which keeps selections and tooltips alive. */
+export function update(element, content) {
+  if (!element.firstChild?.isEqualNode(content)) show(element, content);
+}
+
+export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
 /**
  * Shows a table that grows by a page at each click. `load` takes a cursor and a number of rows, and
- * returns rows and the next cursor, which is null at the end.
+ * returns rows and the next cursor, which is null at the end. `explain` turns its error into text.
+ * The result tells whether the table `isEmpty`, and can `reload` the pages that it has. A reload
+ * that fails keeps the rows, and returns its error.
  */
-export async function paged(element, headings, nothing, load) {
-  const rows = [];
-  let cursor;
-  async function more() {
-    const [wanted, deadline] = [rows.length + PAGE_ROWS, performance.now() + READING_MS];
-    let failure = null;
+export async function paged(element, headings, nothing, load, explain = (error) => error.message) {
+  const [list, footer] = [h("div"), h("div")];
+  let shown = { rows: [], cursor: undefined, pages: 0 };
+  let turn = Promise.resolve();
+  // One reading at a time, so that a reload and a click cannot list a row twice.
+  const inTurn = (work) => () => (turn = turn.then(work));
+
+  async function read(from, pages) {
+    const rows = [...from.rows];
+    const wanted = rows.length + pages * PAGE_ROWS;
+    const deadline = performance.now() + pages * READING_MS;
+    let { cursor } = from;
     try {
-      do {
-        const [found, next] = await load(cursor, wanted - rows.length);
+      while (cursor !== null && rows.length < wanted && performance.now() < deadline) {
+        const [found, next] = await load(cursor, Math.min(wanted - rows.length, PAGE_ROWS));
         rows.push(...found);
         cursor = next;
-      } while (cursor !== null && rows.length < wanted && performance.now() < deadline);
+      }
     } catch (error) {
-      failure = error.message;
+      return { rows, cursor, pages: from.pages, error };
     }
+    return { rows, cursor, pages: from.pages + pages };
+  }
+
+  function drawRows() {
+    const { rows, cursor, error } = shown;
+    return rows.length > 0 ? table(headings, rows)
+      : h("div", {}, !error && empty(cursor === null ? nothing : "Nothing has matched so far."));
+  }
+
+  function drawFooter(error) {
     const onclick = (event) => {
       event.target.disabled = true;
       more();
     };
-    show(element,
-      rows.length > 0 ? table(headings, rows)
-        : !failure && empty(cursor === null ? nothing : "Nothing has matched so far."),
-      failure && notice("bad", failure),
-      cursor !== null
-        && h("button", { class: "more", onclick }, failure ? "Try again" : "Show more"));
+    return h("div", {}, error && notice("bad", explain(error)), shown.cursor !== null
+      && h("button", { class: "more", onclick }, error ? "Try again" : "Show more"));
   }
+
+  const more = inTurn(async () => {
+    shown = await read(shown, 1);
+    show(list, drawRows());
+    show(footer, drawFooter(shown.error));
+  });
+  const reload = inTurn(async () => {
+    const fresh = await read({ rows: [], pages: 0 }, Math.max(shown.pages, 1));
+    if (!fresh.error) {
+      shown = fresh;
+      update(list, drawRows());
+    }
+    update(footer, drawFooter(fresh.error));
+    return fresh.error;
+  });
+  show(element, list, footer);
   await more();
+  return { isEmpty: shown.rows.length === 0, reload };
 }
 
 export const number = (value) => Math.round(value).toLocaleString("en-US");

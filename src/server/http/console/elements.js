@@ -5,9 +5,10 @@
 // element has changed or the key is gone. The node checks that in the same step; a convergent
 // bucket cannot, so there the page checks just before.
 
-import { bytesOf, clipped, escaped, printable } from "./bytes.js";
+import { bytesOf, printable, printableName } from "./bytes.js";
 import { h, paged } from "./dom.js";
 import { ask, editor, expect, expectUnchanged } from "./editor.js";
+import { downloadLink } from "./value.js";
 
 const CELL_CHARACTERS = 2000;
 
@@ -17,10 +18,13 @@ const strings = (json) => (json.match(/"[^"\\]*(?:\\.[^"\\]*)*"/g) ?? []).map(JS
 const pairs = (json) =>
   strings(json).flatMap((name, index, all) => (index % 2 === 0 ? [[name, all[index + 1]]] : []));
 
-const name = (bytes) =>
-  h("span", { class: "preview" }, clipped(escaped(bytes, true), CELL_CHARACTERS));
+/** An element that is cut off can be downloaded. */
+const cell = (bytes, text) => [h("span", { class: "preview" }, text),
+  text.length > CELL_CHARACTERS && downloadLink("element", bytes)];
 
-const value = (bytes) => h("span", { class: "preview" }, printable(bytes, CELL_CHARACTERS));
+const name = (bytes) => cell(bytes, printableName(bytes, CELL_CHARACTERS));
+
+const value = (bytes) => cell(bytes, printable(bytes, CELL_CHARACTERS));
 
 const HAS_MEMBER = "the set has this member already";
 
@@ -221,7 +225,7 @@ function remove(key, kind, element) {
   }
   ask(key.root, {
     title: `Remove this ${kind.noun}?`,
-    body: kind.cells(element).map((cell) => h("p", { class: "excerpt" }, cell)),
+    body: kind.cells(element).map((it) => h("p", { class: "excerpt" }, it)),
     verb: "Remove",
     isDestructive: true,
     write: () => key.apply(run(), `The ${kind.noun} is removed.`),

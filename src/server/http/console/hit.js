@@ -5,12 +5,14 @@ import { counted, h } from "./dom.js";
 
 const FIELDS_SHOWN = 8;
 const VALUE_CHARACTERS = 80;
+/** Of a value that is longer in base64, only the snippet is shown. */
+const PARSED_CHARACTERS_MAX = 256 * 1024;
 
 const shortened = (text) => printable(bytesOf(text), VALUE_CHARACTERS);
 
 /** The fields that have a match, or whose names are in `asked`, come first. */
 export function hitView(hit, asked) {
-  const fields = fieldsOf(textOf(atob(hit.value)));
+  const fields = hit.value.length > PARSED_CHARACTERS_MAX ? [] : fieldsOf(textOf(atob(hit.value)));
   if (!fields.some(({ path }) => path !== "")) return marked(hit, 0, Infinity);
   // A snippet has a line for each value, in the order of the fields.
   let [start, at] = [0, 0];

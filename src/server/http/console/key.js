@@ -3,13 +3,13 @@
 // A write that replaces the key names the version on this page, so it never overwrites a value that
 // the user has not seen.
 
-import { keyApi, keysLink } from "./api.js";
-import { bytesOf, formattedJson, isPlain, keyName, printable, textOf } from "./bytes.js";
+import { chosenLevel, isConditional, keyApi, keysLink, levelAdvice } from "./api.js";
+import { keyName } from "./bytes.js";
 import { badge, card, counted, empty, h, notice, show, size, table, time } from "./dom.js";
 import { ask, editor, expect, expectUnchanged, failure } from "./editor.js";
 import { elementsView } from "./elements.js";
+import { stringView } from "./value.js";
 
-const SHOWN_CHARACTERS = 65536;
 const UNITS_MS = { seconds: 1e3, minutes: 60e3, hours: 3600e3, days: 86400e3 };
 const STATES = {
   present: ["good", "present"],
@@ -33,7 +33,8 @@ export async function keyPage(root, visit, done = null) {
   const apply = (write, text, count) =>
     write.then(() => keyPage(root, visit, { text, count }).catch(visit.restart));
   const key = { root, api, name, mayWrite, isOrdered, read, apply };
-  const content = read.error ? notice("bad", `The key cannot be read: ${read.error.message}.`)
+  const content = read.error
+    ? notice("bad", `The key cannot be read: ${read.error.message}.${levelAdvice(read.error)}`)
     : value || values.length === 0 ? await valueCard(key, value) : siblingsCard(key, values);
   show(root,
     h("div", { class: "title" },
@@ -43,7 +44,7 @@ export async function keyPage(root, visit, done = null) {
           ` \u00b7 partition ${explained.partition} \u00b7 slot ${explained.slot}`)),
       mayWrite && values.length > 0 && keyButtons(key, value)),
     done && outcomeNotice(done, read), content,
-    read.merged !== undefined && mergedCard(values), replicasCard(explained));
+    read.merged !== undefined && mergedCard(key, values), replicasCard(explained));
 }
 
 function outcomeNotice({ text, count }, { error, values }) {
@@ -56,12 +57,15 @@ function outcomeNotice({ text, count }, { error, values }) {
 /**
  * The parameters and headers of a write that replaces just what this page has read. It reads the
  * key again, because a condition misses that one sibling has expired. A convergent bucket has no
- * conditions; there the context spares a write that arrives after this check.
+ * conditions, nor has a node without a majority; there the context spares a write that arrives
+ * after this check.
  */
 async function onlyAsRead({ api, read, isOrdered }) {
-  const [before, now] = [read, await api.siblings()].map((it) => JSON.stringify(valuesOf(it)));
-  expectUnchanged(before === now);
-  return isOrdered ? [{}, { "If-Match": `"${read.context}"` }] : [{ context: read.context }, {}];
+  const now = await api.siblings();
+  const stored = ({ context, isDegraded, ...rest }) => JSON.stringify(rest);
+  expectUnchanged(stored(read) === stored(now));
+  return isConditional(isOrdered, now)
+    ? [{}, { "If-Match": `"${read.context}"` }] : [{ context: read.context }, {}];
 }
 
 async function replace(key, bytes, parameters) {
@@ -110,21 +114,10 @@ function keyButtons(key, value) {
 
 async function valueCard(key, value) {
   if (!value) return card("Value", null, empty("This key has no value."));
-  return card("Value", value.facts, value.type === "string" ? stringView(value.bytes)
-    : await elementsView(key, value.type, value.bytes));
-}
-
-function stringView(bytes) {
-  const stored = printable(bytes, SHOWN_CHARACTERS);
-  const json = bytes.length <= SHOWN_CHARACTERS * 16 ? formattedJson(textOf(bytes) ?? "") : null;
-  // Formatting has removed any carriage returns, but not the controls within strings.
-  const formatted = json && printable(bytesOf(json), SHOWN_CHARACTERS);
-  const text = h("pre", {}, formatted ?? stored);
-  const onchange = (event) => show(text, event.target.checked ? formatted : stored);
-  return [text, formatted !== null
-    ? h("label", { class: "option" }, h("input", { type: "checkbox", checked: "", onchange }),
-      "Show JSON formatted")
-    : !isPlain(bytes) && h("small", {}, "Bytes that are not printable text are shown as escapes.")];
+  if (value.type === "string") return card("Value", value.facts, stringView(key.name, value.bytes));
+  const edits = key.isOrdered ? "need a majority at every level" : "use the level of its bucket";
+  return card("Value", value.facts, await elementsView(key, value.type, value.bytes),
+    key.mayWrite && chosenLevel() && empty(`Edits of this ${value.type} ${edits}.`));
 }
 
 function editString(key, { bytes, expiresMs }) {
@@ -178,9 +171,10 @@ function deleteKey(key) {
 }
 
 /** None of these siblings wins, and keeping one would lose what the others add. */
-function mergedCard(values) {
+function mergedCard(key, values) {
   const siblings = values.map((value) => h("div", { class: "sibling" },
-    h("div", { class: "actions" }, h("small", {}, value.facts)), stringView(value.bytes)));
+    h("div", { class: "actions" }, h("small", {}, value.facts)),
+    stringView(key.name, value.bytes)));
   return card(counted(values.length, "concurrent value"),
     "a plain read merges them into the value above", h("div", { class: "siblings" }, siblings));
 }
@@ -205,7 +199,7 @@ function siblingsCard(key, values) {
       key.mayWrite && value.bytes !== null
         && h("button", { onclick: () => resolve(() => value.bytes, value) }, "Keep this value")),
     value.bytes === null ? empty("It is too large to be shown or kept here.")
-      : stringView(value.bytes)));
+      : stringView(key.name, value.bytes)));
   show(fields, h("div", { class: "siblings" }, siblings),
     !key.mayWrite ? empty("Resolving them needs a token with the write role.")
       : areStrings && mergeForm(values, resolve),

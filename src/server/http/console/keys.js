@@ -1,14 +1,19 @@
 // The lists of keys: search results, a bucket's keys, and the keys that have siblings.
 
-import { get, keyLink, keysLink } from "./api.js";
-import { bytesOf, keyName, printable } from "./bytes.js";
+import { chosenLevel, get, keyLink, keysLink, levelAdvice } from "./api.js";
+import { bytesOf, excerpt, keyName } from "./bytes.js";
 import { createKey } from "./create.js";
-import { card, counted, empty, h, notice, paged, show, table } from "./dom.js";
+import { card, counted, empty, h, notice, paged, show, sleep, table } from "./dom.js";
 import { hitView } from "./hit.js";
 
 const PREVIEW_CHARACTERS = 120;
 /** A glob may have to pass many keys before it finds one. */
 const LISTED = { summarize: true, encoding: "base64", timeout_ms: 10000 };
+/** A scan gives whole values. After this much base64, one click lists only the names of keys. */
+const PREVIEWED_CHARACTERS_MAX = 20e6;
+const REFRESH_MS = 2000;
+/** Finding conflicts scans a bucket, so the pause after it is at least this many times as long. */
+const PAUSE_FACTOR = 10;
 
 const COUNTS_SHOWN = 30;
 /** The last two need a semantic index. */
@@ -20,53 +25,85 @@ const link = (bucket, key) =>
 
 /** A large collection comes with its length in place of its value. */
 const preview = ({ value, length }) => h("span", { class: "preview" }, length === undefined
-  ? printable(atob(value), PREVIEW_CHARACTERS).replace(/\s+/g, " ") : counted(length, "element"));
+  ? excerpt(value, PREVIEW_CHARACTERS) : counted(length, "element"));
 
 const next = (page) => (page.cursor === "0" ? null : page.cursor);
 
 export async function keysPage(root, visit) {
   const { bucket, parameters, isIndexed, mayWrite } = visit;
   const query = parameters.get("q") ?? "";
-  const [databases, values, keys] = ["databases", "values", "keys"].map((id) => h("div", { id }));
+  const [databases, values, keys, matches] =
+    ["databases", "values", "keys", "matches"].map((id) => h("div", { id }));
   const isGlob = /[*?[]/.test(query);
-  const filter = { [isGlob ? "pattern" : "prefix"]: btoa(bytesOf(query)) };
-  const order = isGlob ? "that match this glob" : "that begin with it";
+  const text = btoa(bytesOf(query));
   // A glob such as user:* is meant for keys, unless the bucket has an index.
   const searchesValues = query !== "" && (isIndexed || !isGlob);
   const cards = [searchesValues && card("Values", "by their words, or by fields as in size:>9",
     isIndexed && searchOptions(visit), values),
-    card("Keys", query ? order : "in the order of the ring", keys, query !== ""
-      && h("p", {}, h("a", { href: keyLink(bucket, bytesOf(query)) }, "Open this key")))];
+    [card("Keys", query ? "that begin with this text" : "in the order of the ring", keys,
+      query !== ""
+        && h("p", {}, h("a", { href: keyLink(bucket, bytesOf(query)) }, "Open this key"))),
+    isGlob && card("Keys by pattern", "where *, ? and [ ] are wildcards", matches)]];
+  // The text is taken as a pattern unasked only if no key has it in its name.
+  async function findKeys() {
+    const { isEmpty } = await listKeys(keys, { bucket, prefix: text });
+    const onclick = () => listKeys(matches, { bucket, pattern: text });
+    if (isGlob && isEmpty) await onclick();
+    else show(matches, h("button", { onclick }, "Search by pattern"));
+  }
   show(root,
     h("div", { class: "title" },
       h("h1", {}, query ? ["Results for ", h("q", {}, query)] : `Keys in ${bucket}`),
       mayWrite && h("button", { id: "create", onclick: () => createKey(root, visit) }, "New key")),
     databases, isGlob || !isIndexed ? cards.reverse() : cards);
-  await Promise.all([
-    searchesValues && searchValues(values, visit, query),
-    paged(keys, ["Key", "Type", "Value"], "No keys.", async (cursor, limit) => {
-      const page =
-        await get("v1/scan", { bucket, ...filter, cursor, limit, values: true, ...LISTED });
-      const row = ({ key, type, ...shown }) =>
-        [link(bucket, key), h("small", {}, type ?? "string"), preview(shown)];
-      return [page.items.map(row), next(page)];
-    }),
-  ]);
+  await Promise.all([searchesValues && searchValues(values, visit, query), findKeys()]);
   // Counting takes longer than a page of keys, and would hold it up.
   if (root.isConnected) await listDatabases(databases, bucket);
 }
 
-export async function conflictsPage(root, { bucket }) {
+function listKeys(element, filter) {
+  const row = ({ key, type, ...shown }) =>
+    [link(filter.bucket, key), h("small", {}, type ?? "string"), preview(shown)];
+  const nameRow = (key) =>
+    [link(filter.bucket, key), "", h("small", {}, "not read, because the values above are large")];
+  let previewed = 0;
+  element.addEventListener("click", (event) => {
+    if (event.target.matches(".more")) previewed = 0;
+  }, { capture: true });
+  async function load(cursor, limit) {
+    const values = previewed < PREVIEWED_CHARACTERS_MAX;
+    const page =
+      await get("v1/scan", { ...filter, cursor, limit, values, level: chosenLevel(), ...LISTED });
+    for (const { value } of page.items ?? []) previewed += value.length;
+    return [values ? page.items.map(row) : page.keys.map(nameRow), next(page)];
+  }
+  const explain = (error) => `The keys cannot be listed: ${error.message}.${levelAdvice(error)}`;
+  return paged(element, ["Key", "Type", "Value"], "No keys.", load, explain);
+}
+
+export async function conflictsPage(root, { bucket, restart }) {
   const keys = h("div", { id: "conflicts" });
   show(root, h("h1", {}, `Conflicts in ${bucket}`),
     card("Keys with siblings", "written concurrently; open one to resolve it", keys));
-  const columns = ["Key", "Siblings", "Newest value"];
-  await paged(keys, columns, "No conflicts.", async (cursor, limit) => {
+  const row = ({ key, siblings }) =>
+    [link(bucket, key), String(siblings.length), preview(siblings[0])];
+  async function load(cursor, limit) {
     const page = await get("v1/conflicts", { bucket, cursor, limit, ...LISTED });
-    const row = ({ key, siblings }) =>
-      [link(bucket, key), String(siblings.length), preview(siblings[0])];
     return [page.conflicts.map(row), next(page)];
-  });
+  }
+  const explain = (error) => `The list is not up to date: ${error.message}.`;
+  let began = performance.now();
+  const { reload } =
+    await paged(keys, ["Key", "Siblings", "Newest value"], "No conflicts.", load, explain);
+  for (;;) {
+    await sleep(Math.max(REFRESH_MS, PAUSE_FACTOR * (performance.now() - began)));
+    if (!root.isConnected) return;
+    began = performance.now();
+    const error = document.hidden ? null : await reload();
+    if (error?.status === 401) return restart();
+    // The time until a timeout says nothing about the cost of a scan.
+    if (error) began = performance.now();
+  }
 }
 
 /** The Redis databases that have keys, and every other bucket. */
@@ -115,7 +152,7 @@ async function searchValues(element, { bucket, parameters, isIndexed }, query) {
   const load = async (more) => {
     try {
       const found = await get("v1/search", { bucket, query, ...Object.fromEntries(options), ...more,
-        limit: 20, allow_partial: true, encoding: "base64" });
+        limit: 20, allow_partial: true, level: chosenLevel(), encoding: "base64" });
       rows.push(...found.hits.map((hit) => [link(bucket, hit.key), hitView(hit, asked)]));
       const { cursor, counts = {}, unembedded } = found;
       show(element,

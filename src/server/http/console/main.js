@@ -1,6 +1,6 @@
 // Signs the user in, and shows the page that the address names.
 
-import { get, setToken } from "./api.js";
+import { chooseLevel, chosenLevel, get, setToken } from "./api.js";
 import { changesPage } from "./changes.js";
 import { card, h, notice, show } from "./dom.js";
 import { keyPage } from "./key.js";
@@ -13,8 +13,8 @@ const RETRY_MS = 2000;
 /** The buckets of the Redis databases, which exist without being created. */
 const DATABASES = Array.from({ length: 16 }, (_, number) => (number ? `db${number}` : "default"));
 
-const [main, bucketBox, queryBox, signOut] =
-  ["page", "bucket", "query", "sign-out"].map((id) => document.getElementById(id));
+const [main, bucketBox, levelBox, queryBox, signOut] =
+  ["page", "bucket", "level", "query", "sign-out"].map((id) => document.getElementById(id));
 
 function address() {
   const [name, query] = location.hash.slice(2).split("?");
@@ -32,6 +32,7 @@ async function route() {
   const [name, parameters] = address();
   const root = h("div", { class: "page" });
   show(main, root);
+  levelBox.value = chosenLevel() ?? "";
   for (const link of document.querySelectorAll("nav a")) {
     link.classList.toggle("current", link.dataset.page === (name === "key" ? "keys" : name));
   }
@@ -73,7 +74,7 @@ function signIn(root, why) {
     { id: "token", type: "password", autocomplete: "off", "aria-label": "Token", required: "" });
   const onsubmit = (event) => {
     event.preventDefault();
-    setToken(input.value.trim());
+    setToken(input.value);
     route();
   };
   root.classList.add("narrow");
@@ -92,6 +93,10 @@ document.getElementById("search").addEventListener("submit", (event) => {
 bucketBox.addEventListener("change", () => {
   const [name] = address();
   go(["conflicts", "changes"].includes(name) ? name : "keys", { bucket: bucketBox.value });
+});
+levelBox.addEventListener("change", () => {
+  chooseLevel(levelBox.value);
+  route();
 });
 signOut.addEventListener("click", () => {
   setToken(null);

@@ -1,8 +1,9 @@
 // The first page: the cluster's health, its nodes, the ring, a ring change and live rates.
 
 import { get } from "./api.js";
-import { badge, card, counted, duration, empty, h, notice, number, show, size, svg, table }
-  from "./dom.js";
+import {
+  badge, card, counted, duration, empty, h, notice, number, show, size, sleep, svg, table, update,
+} from "./dom.js";
 
 const REFRESH_MS = 1000;
 /** The samples that a chart shows. */
@@ -10,18 +11,16 @@ const HISTORY = 60;
 const COLORS = ["#4269d0", "#2ca58d", "#e9a425", "#a463f2", "#3fb6dc", "#e46fae", "#9c6b4e",
   "#8fb339", "#5d6b98"];
 const COUNTERS = ["requests", "errors", "request_us", "appended_bytes"];
+/** The state of an unreachable member, by its health. One that has `left` is still a member. */
+const FAILURES = { alive: "unreachable", left: "stopped" };
+const NO_FIGURE = "\u2013";
 
 export async function overviewPage(root, { restart }) {
   const [health, change, sites, nodes, ring, rates, usage] =
     Array.from({ length: 7 }, () => h("div"));
   show(root, health, change, sites, h("div", { class: "columns" }, nodes, ring), rates, usage);
   const samples = [];
-  let [layout, drawn, earlier] = [null, new Map(), new Map()];
-  // Redrawing only what changed keeps selections and tooltips alive.
-  const update = (element, content) => {
-    if (!drawn.get(element)?.isEqualNode(content)) show(element, content);
-    drawn.set(element, element.firstChild);
-  };
+  let [layout, earlier] = [null, new Map()];
   while (root.isConnected) {
     try {
       const cluster = await get("v1/cluster", { usage: true });
@@ -47,7 +46,7 @@ export async function overviewPage(root, { restart }) {
         "Open the console of another node, or wait for this one."));
       root.classList.add("stale");
     }
-    await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
+    await sleep(REFRESH_MS);
   }
 }
 
@@ -57,9 +56,12 @@ function banner(state, sentence, ...details) {
 }
 
 function healthBanner(cluster) {
-  const mode = cluster.primary ? `primary ${cluster.primary}` : cluster.mode;
-  const facts = cluster.detail ?? [`As seen by ${cluster.node}`, mode,
-    `replication factor ${cluster.replicas}`, `layout ${cluster.epoch}`].join(" \u00b7 ");
+  // In primary-secondary mode every member holds every key, and `replicas` is only their limit.
+  const mode = cluster.mode === "primary-secondary"
+    ? [cluster.mode, cluster.primary ? `primary ${cluster.primary}` : "no known primary"]
+    : [cluster.mode, `replication factor ${cluster.replicas}`];
+  const facts = cluster.detail
+    ?? [`As seen by ${cluster.node}`, ...mode, `layout ${cluster.epoch}`].join(" \u00b7 ");
   const state = cluster.failure ? "unavailable" : cluster.health;
   return banner(state, cluster.summary, facts, ...cluster.notes.map(sentenceOf));
 }
@@ -76,6 +78,8 @@ function ringChange({ change, queued, waits_for: obstacles }) {
     obstacles.map((obstacle) => notice("warn", `Waiting: ${obstacle}.`)));
 }
 
+const roundTrip = (ms) => (ms === 0 ? "<1 ms" : `${number(ms)} ms`);
+
 function sitesCard({ node, sites, site_outages: outages }) {
   if (sites.length === 0) return h("span");
   const rows = sites.map((site) => {
@@ -87,7 +91,7 @@ function sitesCard({ node, sites, site_outages: outages }) {
       badge(kind, site.reachable > 0 ? `${site.reachable} of ${site.members} up` : "unreachable"),
       `${site.copies} of ${site.replicas}`,
       !site.me && lag,
-      site.round_trip_ms != null && `${number(site.round_trip_ms)} ms`,
+      site.round_trip_ms != null && roundTrip(site.round_trip_ms),
       site.sent_bytes != null && size(site.sent_bytes),
     ];
   });
@@ -106,7 +110,7 @@ function nodesCard(cluster) {
   const rows = cluster.members.map((member) => {
     const swatch = svg("svg", { class: "swatch", viewBox: "0 0 2 2" },
       svg("circle", { cx: 1, cy: 1, r: 1, fill: colorOf(cluster, member.name) }));
-    const failure = member.health === "alive" ? "unreachable" : member.health;
+    const failure = FAILURES[member.health] ?? member.health;
     const duties = [member.role, member.ring !== "owner" && member.ring,
       member.rebuilding > 0 && `receiving ${number(member.rebuilding)}`];
     return [
@@ -117,12 +121,15 @@ function nodesCard(cluster) {
       [number(member.partitions), duties.filter(Boolean).map((duty) => badge("info", duty))],
       cluster.sites.length > 0 ? [member.site, " ", h("small", {}, member.zone)] : member.zone,
       h("code", {}, member.client_addr),
+      member.latency_ms == null ? NO_FIGURE : roundTrip(member.latency_ms),
+      member.usage?.version ?? NO_FIGURE,
     ];
   });
   const up = cluster.members.filter((member) => member.reachable).length;
   const place = cluster.sites.length > 0 ? "Site" : "Zone";
   return card("Nodes", `${up} of ${rows.length} up`,
-    table(["Node", "State", "Partitions", place, "Address"], rows));
+    h("div", { id: "nodes" },
+      table(["Node", "State", "Partitions", place, "Address", "Round trip", "Version"], rows)));
 }
 
 /** Gathers the partitions of each replica set, which are scattered too finely to be drawn. */
@@ -166,7 +173,7 @@ function ringCard(cluster, { arcs, partitions }) {
     svg("svg", { class: "ring", viewBox: "-100 -100 200 200", role: "img", "aria-label": "Ring" },
       shapes,
       svg("text", { class: "count", y: 2 }, number(partitions)),
-      svg("text", { y: 17 }, "partitions")));
+      svg("text", { y: 17 }, partitions === 1 ? "partition" : "partitions")));
 }
 
 /** The growth per second of the counters of each member that has answered twice in one run. */
@@ -203,20 +210,22 @@ function ratesCard({ members }, samples) {
 
 function usageCard({ members }, rates) {
   const rows = members.map(({ id, name, usage }) => {
-    if (!usage) return [h("b", {}, name), h("small", {}, "no answer"), "", "", "", ""];
+    if (!usage) return [h("b", {}, name), h("small", {}, "no answer"), "", "", "", "", ""];
     const { keys, memory_bytes: used, memory_budget_bytes: budget } = usage;
     const rate = rates.get(id);
     return [
       h("b", {}, name),
-      keys === null ? "\u2013" : number(keys),
+      keys === null ? NO_FIGURE : number(keys),
       [h("meter", { max: budget, value: used }), size(used), h("small", {}, `of ${size(budget)}`)],
-      size(usage.disk_bytes),
-      rate ? perSecond(rate.requests) : "\u2013",
-      rate?.requests > 0 ? milliseconds(latencyMs(rate)) : "\u2013",
+      [size(usage.disk_bytes),
+        usage.disk_free_bytes != null && h("small", {}, `${size(usage.disk_free_bytes)} free`)],
+      usage.fsync_us == null ? NO_FIGURE : milliseconds(usage.fsync_us / 1000),
+      rate ? perSecond(rate.requests) : NO_FIGURE,
+      rate?.requests > 0 ? milliseconds(latencyMs(rate)) : NO_FIGURE,
     ];
   });
   return card("Usage", "a key counts on each of its replicas", h("div", { id: "usage" },
-    table(["Node", "Keys", "Memory", "Disk", "Requests", "Mean latency"], rows)));
+    table(["Node", "Keys", "Memory", "Disk", "Median fsync", "Requests", "Mean latency"], rows)));
 }
 
 function tile(title, values, format) {
@@ -225,7 +234,7 @@ function tile(title, values, format) {
   const points = values.map((value, index) => `${index * step},${29 - (27 * value) / top}`);
   return h("div", { class: "tile" },
     h("small", {}, title),
-    h("strong", {}, values.length > 0 ? format(values.at(-1)) : "\u2013"),
+    h("strong", {}, values.length > 0 ? format(values.at(-1)) : NO_FIGURE),
     svg("svg", { viewBox: "0 0 100 30", preserveAspectRatio: "none" }, values.length > 1 && [
       svg("polygon", { points: ["0,30", ...points, "100,30"].join(" ") }),
       svg("polyline", { points: points.join(" ") })]));

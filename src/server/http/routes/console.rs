@@ -30,7 +30,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, media type and content of each file.
-const FILES: [(&str, &str, &str); 15] = [
+const FILES: [(&str, &str, &str); 16] = [
     ("/", "text/html; charset=utf-8", include_str!("../console/index.html")),
     ("/console/style.css", "text/css; charset=utf-8", include_str!("../console/style.css")),
     ("/console/icon.svg", "image/svg+xml", include_str!("../console/icon.svg")),
@@ -46,6 +46,7 @@ const FILES: [(&str, &str, &str); 15] = [
     ("/console/elements.js", SCRIPT, include_str!("../console/elements.js")),
     ("/console/hit.js", SCRIPT, include_str!("../console/hit.js")),
     ("/console/create.js", SCRIPT, include_str!("../console/create.js")),
+    ("/console/value.js", SCRIPT, include_str!("../console/value.js")),
 ];
 
 pub(super) fn router() -> Router<Arc<App>> {
