@@ -1,7 +1,7 @@
 //! Counts the keys of a restore point, which a feed may report many times.
 
-use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::HashSet;
+use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
 
 /// The keys that are remembered. Any further one counts as often as it is reported.
 const REMEMBERED_MAX: usize = 1 << 20;
@@ -10,7 +10,7 @@ const REMEMBERED_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct KeyCount {
     pub(super) is_full: bool,
-    hashes: BTreeSet<u64>,
+    hashes: HashSet<u64, BuildHasherDefault<DefaultHasher>>,
     others: u64,
 }
 
