@@ -10,9 +10,14 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Error, FromArgMatches};
 use peerage_core::config::Config;
 
+use super::failure::Failure;
+use super::host::s3;
 use super::{search, short_help};
 use crate::tools::output_file::refuse_url;
 use crate::tools::redaction::{redact, redact_address};
+
+/// The id of an argument that takes a path or a URL of object storage.
+pub(super) const LOCATION: &str = "location";
 
 /// Builds the tree of all commands. A command that needs the tree is given this, so that it does
 /// not depend on all the others.
@@ -159,7 +164,18 @@ fn host_and_port(options: &ArgMatches) -> Result<Option<String>, Error> {
 
 /// This is no value parser, because their errors quote the value, which may hold a password.
 fn refuse_urls(options: &ArgMatches) -> Result<(), Error> {
-    let paths = options.ids().filter_map(|id| options.try_get_many::<PathBuf>(id.as_str()).ok()?);
-    let checked = paths.flatten().try_for_each(|path| refuse_url(path));
-    checked.map_err(|why| Error::raw(ErrorKind::ValueValidation, format!("{why}\n")))
+    let checked = options.ids().try_for_each(|id| {
+        let paths = options.try_get_many::<PathBuf>(id.as_str()).ok().flatten();
+        for path in paths.into_iter().flatten() {
+            if id != LOCATION {
+                refuse_url(path)?;
+            } else if !s3::is_url(path) {
+                refuse_url(path).map_err(|why| {
+                    Failure::Usage(format!("{why}, or use object storage as s3://BUCKET/NAME"))
+                })?;
+            }
+        }
+        Ok(())
+    });
+    checked.map_err(|why: Failure| Error::raw(ErrorKind::ValueValidation, format!("{why}\n")))
 }

@@ -8,7 +8,7 @@
 //!   A symbolic link stays, and its target is replaced.
 //!
 //! A pipe, a character device or an open descriptor such as `/dev/stdout` is written directly. A
-//! URL is refused.
+//! URL is refused, unless the host has made it a part of its files.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
@@ -179,7 +179,7 @@ pub(crate) fn check(
     kind: &Kind,
     replace: Replace,
 ) -> Result<(), Failure> {
-    refuse_url(path)?;
+    require_reachable(host, path)?;
     let is_folder_name = path.file_name().is_none() || path.to_string_lossy().ends_with('/');
     let bytes = match host.files.kind(path) {
         _ if host.files.is_stream(path) => return Ok(()),
@@ -226,7 +226,7 @@ pub(crate) fn refuse_url(path: &Path) -> Result<(), Failure> {
 
 /// Creates a private folder and its missing parents, durably.
 pub(crate) fn create_folder(host: &Host, path: &Path) -> Result<(), Failure> {
-    refuse_url(path)?;
+    require_reachable(host, path)?;
     host.files.create_folder(path, 0o700).map_err(|error| cannot_create(path, &error))
 }
 
@@ -242,6 +242,10 @@ pub(crate) fn scratch_folder(host: &Host, path: &Path) -> PathBuf {
     let file = host.files.resolve(path).ok().filter(|_| !is_stream);
     file.and_then(|it| it.parent().map(PathBuf::from))
         .unwrap_or_else(|| host.files.temporary_folder())
+}
+
+fn require_reachable(host: &Host, path: &Path) -> Result<(), Failure> {
+    if host.files.is_remote(path) { Ok(()) } else { refuse_url(path) }
 }
 
 fn draft_of(target: &Path) -> PathBuf {

@@ -147,7 +147,7 @@ class ContinuousBackup(Case):
         write(node, 0, "SADD set 7new", "LPUSH list new", "HDEL hash 77", "ZADD zset 99.5 8new")
         write(node, 0, "XREADGROUP GROUP group reader COUNT 2 STREAMS stream >")
         points.append((self.add_point(), contents(node)))
-        self.assertGreater(points[0][0]["bytes"], 1_000_000)
+        self.assertGreater(points[0][0]["bytes"], 700_000)
         self.assertLess(points[1][0]["bytes"], 3_000)
         write(node, 0, "LTRIM list 2000 -9", "ZREMRANGEBYRANK zset 9 5000", "RENAME set hash")
         write(node, 0, "SET set string", "EXPIRE stream 9000")
@@ -162,7 +162,8 @@ class ContinuousBackup(Case):
         files = self.files()
         for path, other in zip(files, files[1:] + files):
             whole = path.read_bytes()
-            for wrong in (whole[:-1], whole.replace(b"key", b"kex"), other.read_bytes()):
+            altered = whole[:30] + bytes([whole[30] ^ 1]) + whole[31:]
+            for wrong in (whole[:-1], altered, other.read_bytes()):
                 path.write_bytes(wrong)
                 self.assertIn(path.name, cli("backup", "verify", self.directory, code=1))
             path.unlink()

@@ -5,12 +5,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use super::location::KeyFlag;
 use super::verify::show;
 use crate::cli::client::{ClientFlags, ReadFlags};
 use crate::cli::failure::Failure;
 use crate::cli::file_name::{Content, warn_if_misleading};
+use crate::cli::parser::LOCATION;
 use crate::cli::settings::home;
 use crate::tools::backup::create::Backup;
+use crate::tools::backup::file::Compression;
 use crate::tools::backup::omission;
 
 /// Arguments of `backup create`.
@@ -20,8 +23,8 @@ use crate::tools::backup::omission;
 }))]
 #[command(mut_arg("bucket", |it| it.hide(true)))]
 pub(super) struct Create {
-    /// File to write; - is stdout
-    #[arg(value_parser = home::parser())]
+    /// File or `s3://BUCKET/NAME` to write; - is stdout
+    #[arg(id = LOCATION, value_name = "PATH", value_parser = home::parser())]
     path: PathBuf,
     /// Copy each key as it is when it is reached, so that writers never pause
     #[arg(long)]
@@ -29,6 +32,11 @@ pub(super) struct Create {
     /// Replace the file even if it is not a backup of this cluster
     #[arg(long)]
     replace: bool,
+    /// Do not compress, for a tool that deduplicates, or for a release up to 0.1.6
+    #[arg(long)]
+    no_compression: bool,
+    #[command(flatten)]
+    key: KeyFlag,
     #[command(flatten)]
     level: ReadFlags,
     #[command(flatten)]
@@ -42,10 +50,12 @@ impl Create {
             let text = "a backup on stdout needs a pipe or a file there, and no --output";
             return Err(Failure::Usage(String::from(text)));
         }
-        let mut client = super::client_for_all_buckets(&self.client)?;
+        let host = self.key.host_for(&self.path)?;
+        let mut client = super::client_for_all_buckets(&self.client, host)?;
         let backup = Backup {
             level: self.level.level(),
             no_snapshot: self.no_snapshot,
+            compression: if self.no_compression { Compression::None } else { Compression::Zstd },
             replaces: self.replace,
         };
         let contents = if is_stdout {

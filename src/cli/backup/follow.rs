@@ -5,9 +5,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::location::KeyFlag;
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Printer};
+use crate::cli::parser::LOCATION;
 use crate::cli::settings::home;
 use crate::tools::backup::follow::{Added, ContinuousBackup};
 
@@ -17,8 +19,8 @@ const COLUMNS: &[&str] = &["time_ms", "started_ms", "kind", "keys", "bytes"];
 #[derive(Args, Debug)]
 #[command(mut_arg("bucket", |it| it.hide(true)))]
 pub(super) struct Follow {
-    /// Directory to keep current; it is created if necessary
-    #[arg(value_parser = home::parser())]
+    /// Directory or `s3://BUCKET/NAME` to keep current; it is created if necessary
+    #[arg(id = LOCATION, value_name = "DIRECTORY", value_parser = home::parser())]
     directory: PathBuf,
     /// Time between two restore points
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span_ms)]
@@ -36,12 +38,15 @@ pub(super) struct Follow {
     #[arg(long, value_name = "FILE", value_parser = home::parser())]
     metrics_file: Option<PathBuf>,
     #[command(flatten)]
+    key: KeyFlag,
+    #[command(flatten)]
     client: ClientFlags,
 }
 
 impl Follow {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let mut client = super::client_for_all_buckets(&self.client)?;
+        let host = self.key.host_for(&self.directory)?;
+        let mut client = super::client_for_all_buckets(&self.client, host)?;
         let backup = ContinuousBackup {
             directory: &self.directory,
             interval_ms: self.interval,

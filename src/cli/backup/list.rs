@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use clap::Args;
 use indicatif::HumanBytes;
 
-use super::PartialFlag;
+use super::{PartialFlag, location};
 use crate::cli::failure::Failure;
-use crate::cli::host;
 use crate::cli::output::{Cell, Format, Printer};
+use crate::cli::parser::LOCATION;
 use crate::cli::settings::home;
 use crate::tools::backup::list::{Listed, list};
 use crate::tools::text::counted;
@@ -23,8 +23,8 @@ const COLUMNS: &[&str] = &["time_ms", "kind", "bytes", "restorable", "file"];
 are present. The exit code is 1 if one is not, or if the newest points are missing. Only `verify`
 checks the contents of the files.")]
 pub(super) struct List {
-    /// Directory of a continuous backup
-    #[arg(value_parser = home::parser())]
+    /// Directory or `s3://BUCKET/NAME` of a continuous backup
+    #[arg(id = LOCATION, value_name = "DIRECTORY", value_parser = home::parser())]
     directory: PathBuf,
     #[command(flatten)]
     partial: PartialFlag,
@@ -38,7 +38,7 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let host = &host::system();
+        let host = &location::host_for(&self.directory)?;
         let (points, listing) = list(host, &self.directory)?;
         let shown = self.show(&points);
         match points.iter().filter(|listed| !listed.has_chain).count() {

@@ -6,14 +6,15 @@ use std::path::PathBuf;
 use clap::Args;
 use peerage_core::api::{FUNCTIONS_BUCKET, is_bucket_name};
 
+use super::location::KeyFlag;
 use super::{PartialFlag, time};
 use crate::cli::admin::cluster::confirm;
 use crate::cli::client::{ClientFlags, WriteFlags};
 use crate::cli::data::argument;
 use crate::cli::failure::Failure;
 use crate::cli::output::print_counts;
+use crate::cli::parser::LOCATION;
 use crate::cli::settings::home;
-use crate::tools::backup::status::TIMEOUT_MS;
 use crate::tools::pages::mistaken_database;
 use crate::tools::restore::time::Moment;
 use crate::tools::restore::{self, Counts, Selection};
@@ -27,8 +28,8 @@ use crate::tools::restore::{self, Counts, Selection};
     it.env(None).help("Restore only this bucket, such as db1 [default: all]")
 }))]
 pub(super) struct Restore {
-    /// Backup file, or the directory of a continuous backup
-    #[arg(value_parser = home::parser())]
+    /// Backup file, or the directory of a continuous backup; either may be `s3://BUCKET/NAME`
+    #[arg(id = LOCATION, value_name = "PATH", value_parser = home::parser())]
     path: PathBuf,
     /// Time to go back to: '10 minutes ago', '14:05', 'yesterday 2:30pm', '2027-01-31 14:05 UTC',
     /// Unix time, or as `date` and logs print it; in this host's zone unless it names one [default:
@@ -39,6 +40,8 @@ pub(super) struct Restore {
     selection: SelectionFlags,
     #[command(flatten)]
     partial: PartialFlag,
+    #[command(flatten)]
+    key: KeyFlag,
     /// Show the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -87,7 +90,7 @@ impl Restore {
             nodes: self.client.addr.len(),
             connections: self.connections,
         };
-        let client = &mut self.client.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
+        let client = &mut super::client_on(&self.client, self.key.host_for(&self.path)?)?;
         let prepared = restore.prepare(client)?;
         if let Some(warning) = self.selection.into.as_deref().and_then(mistaken_database) {
             eprintln!("restore: warning: {warning}");

@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::PartialFlag;
+use super::location::KeyFlag;
 use crate::cli::failure::Failure;
-use crate::cli::host;
 use crate::cli::output::{Cell, Format, Printer};
+use crate::cli::parser::LOCATION;
 use crate::cli::settings::home;
 use crate::tools::backup::verify::Contents;
 use crate::tools::backup::{self, omission};
@@ -16,11 +17,13 @@ use crate::tools::backup::{self, omission};
 /// Arguments of `backup verify`.
 #[derive(Args, Debug)]
 pub(super) struct Verify {
-    /// Backup file or directory to check; - reads stdin
-    #[arg(value_parser = home::parser())]
+    /// Backup file, directory or `s3://BUCKET/NAME` to check; - reads stdin
+    #[arg(id = LOCATION, value_name = "PATH", value_parser = home::parser())]
     path: PathBuf,
     #[command(flatten)]
     partial: PartialFlag,
+    #[command(flatten)]
+    key: KeyFlag,
     /// Output format [default: table on a terminal, jsonl elsewhere]
     #[arg(long, short, value_name = "FORMAT", env = "PEERAGE_OUTPUT", hide_env_values = true)]
     output: Option<Format>,
@@ -31,7 +34,8 @@ pub(super) struct Verify {
 
 impl Verify {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let contents = backup::check(&host::system(), &self.path, self.partial.allow_partial)?;
+        let host = &self.key.host_for(&self.path)?;
+        let contents = backup::check(host, &self.path, self.partial.allow_partial)?;
         let complete = omission::require_none(&contents.omitted);
         let verdict = if complete.is_ok() { "intact" } else { "readable, but incomplete" };
         eprintln!("verify: {} is {verdict}: {}", self.path.display(), contents.summary());

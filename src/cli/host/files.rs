@@ -29,7 +29,7 @@ impl Files for SystemFiles {
         Ok(File(Box::new(SystemFile(file?))))
     }
 
-    fn piped_input(&self) -> Box<dyn Read> {
+    fn piped_input(&self) -> Box<dyn Read + Send> {
         Box::new(io::stdin())
     }
 

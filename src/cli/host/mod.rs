@@ -2,11 +2,14 @@
 //!
 //! The clock and randomness are here. `files` has the file system, `sockets` the connection to the
 //! nodes, `network` and `tls` those to other servers, and `terminal` the reports. `credentials`
-//! reads a token or CAs again when their file changes, and `session` keeps the session file.
+//! reads a token or CAs again when their file changes, and `session` keeps the session file. `s3`
+//! adds object storage to the file system, and `age` encrypts backups.
 
+pub(super) mod age;
 mod credentials;
 mod files;
 mod network;
+pub(super) mod s3;
 mod session;
 mod sockets;
 mod terminal;
@@ -28,6 +31,7 @@ pub(crate) use sockets::Sockets;
 /// The host of this process.
 pub(super) fn system() -> Host {
     Host {
+        cipher: None,
         clock: Arc::new(SystemClock { began: Instant::now() }),
         files: Arc::new(files::SystemFiles),
         network: Arc::new(network::Tcp),

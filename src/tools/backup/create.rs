@@ -3,14 +3,16 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use super::file::has_signature;
+use super::file::{Compression, has_signature};
 use super::job::Job;
-use super::status;
-use super::verify::{self, Contents, Reader};
+use super::output::cannot_write;
+use super::verify::{Contents, Reader};
+use super::{status, storage};
 use crate::tools::client::{Client, ReadLevel};
 use crate::tools::failure::Failure;
 use crate::tools::host::{FileKind, Host};
 use crate::tools::output_file::{Draft, Kind, PRIVATE, Replace, scratch_folder};
+use crate::tools::parts::cannot_keep;
 use crate::tools::text::utc;
 
 const BACKUP: Kind =
@@ -22,6 +24,7 @@ pub(crate) struct Backup {
     pub(crate) level: ReadLevel,
     /// Whether each key is copied as it is when it is reached.
     pub(crate) no_snapshot: bool,
+    pub(crate) compression: Compression,
     /// Whether it may replace a file that is not a backup of the same cluster.
     pub(crate) replaces: bool,
 }
@@ -41,8 +44,8 @@ impl Backup {
         if self.protects(host, path) {
             require_cluster(host, path, &status::read(client).map_err(unchanged)?.cluster)?;
         }
-        let job = self.job(scratch_folder(host, path));
-        let contents = job.write(client, draft.file()).map_err(unchanged)?;
+        let folder = storage::scratch_folder(host, &scratch_folder(host, path));
+        let contents = self.write(client, folder, draft.file()).map_err(unchanged)?;
         // A backup that lacks keys gets another name, as the former one may have them.
         let is_complete = contents.omitted.is_empty();
         let name = if is_complete { target } else { target.with_added_extension("incomplete") };
@@ -63,7 +66,23 @@ impl Backup {
         client: &mut Client,
         out: impl Write,
     ) -> Result<Contents, Failure> {
-        self.job(client.host.files.temporary_folder()).write(client, out)
+        self.write(client, client.host.files.temporary_folder(), out)
+    }
+
+    /// Writes the backup, encrypted if the host has a key. Temporary files go into `folder`.
+    fn write(
+        &self,
+        client: &mut Client,
+        folder: PathBuf,
+        out: impl Write,
+    ) -> Result<Contents, Failure> {
+        let (host, job) = (&client.host.clone(), self.job(folder));
+        let Some(cipher) = &host.cipher else { return job.write(client, out) };
+        let plain = host.files.temporary(&job.folder);
+        let plain = plain.map_err(|error| cannot_keep(host, &job.folder, &error))?;
+        let contents = job.write(client, &plain)?;
+        storage::encrypt(&**cipher, plain, out).map_err(cannot_write)?;
+        Ok(contents)
     }
 
     /// Whether `path` has contents that only a backup of the same cluster may replace.
@@ -76,6 +95,7 @@ impl Backup {
             command: "backup",
             level: self.level.clone(),
             no_snapshot: self.no_snapshot,
+            compression: self.compression,
             folder,
             is_quiet: false,
             includes: &|_| true,
@@ -86,7 +106,8 @@ impl Backup {
 /// Fails unless the file is a backup of this cluster. A node that has lost its disk may have begun
 /// a new, empty cluster at the same address.
 fn require_cluster(host: &Host, path: &Path, cluster: &str) -> Result<(), Failure> {
-    let why = match Reader::new(verify::open(host, path)?).map(|it| it.contents.header) {
+    let plain = storage::plain(host, Box::new(storage::open(host, path)?));
+    let why = match plain.and_then(|it| Reader::new(it.bytes)).map(|it| it.contents.header) {
         Ok(header) if header.cluster == cluster => return Ok(()),
         Ok(header) => format!(
             "holds a backup of cluster {} from {}, and this is cluster {cluster}",

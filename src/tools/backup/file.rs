@@ -2,13 +2,16 @@
 //!
 //! | bytes | a frame |
 //! | --- | --- |
-//! | 1 | its [`Kind`] |
+//! | 1 | its [`Kind`]; the highest bit is set if the payload is a Zstandard frame |
 //! | 4 | the length of the payload, little-endian |
 //! | n | the payload |
 //! | 32 | SHA-256 of the previous checksum and the three fields above |
 //!
 //! The chain starts with the SHA-256 of the signature and ends with an `End` frame, so a frame that
 //! is altered, missing, repeated or out of place is noticed, and so is a truncated file.
+//!
+//! The length and the checksum are those of the stored payload, so nothing is decompressed before
+//! it has been checked. Releases up to 0.1.6 take a compressed frame for one of a newer format.
 //!
 //! The signature is the 17 bytes `PEERAGE-BACKUP 1\n`. The chain detects accidents, and is no proof
 //! of who wrote the file.
@@ -22,12 +25,28 @@ use std::io::{self, Read, Write};
 use peerage_core::limits::FRAME_BYTES_MAX;
 use ring::digest::{Context, Digest, SHA256, digest};
 use thiserror::Error;
+use zstd::bulk::Compressor;
 
 /// The first bytes of every backup. The digit is the version of the format.
 const SIGNATURE: &[u8; 17] = b"PEERAGE-BACKUP 1\n";
 /// Longest payload: a page of keys that ends with the largest key that nodes can exchange.
 const PAYLOAD_BYTES_MAX: u64 = 2 * FRAME_BYTES_MAX as u64;
 const CHECKSUM_BYTES: usize = 32;
+/// The first bytes of an encrypted backup (`storage.rs`).
+pub(super) const AGE_SIGNATURE: &[u8] = b"age-encryption.org/";
+/// Set in the kind of a compressed frame.
+const COMPRESSED: u8 = 0x80;
+/// A shorter payload is not worth compressing.
+const COMPRESSED_BYTES_MIN: usize = 256;
+const ZSTD_LEVEL: i32 = 1;
+
+/// Whether frames are compressed. Those of temporary files are not.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Compression {
+    None,
+    #[default]
+    Zstd,
+}
 
 /// What a frame holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +80,10 @@ pub(crate) enum Damage {
     Foreign,
     #[error("it is compressed; unpack it first")]
     Compressed,
+    #[error("it is encrypted; give its key with --age-key-file")]
+    Encrypted,
+    #[error("the key of --age-key-file does not open it: it has another key, or was altered")]
+    WrongKey,
     #[error("it was written in a newer format; use a newer version of Peerage")]
     Newer,
     #[error("it is truncated or altered: it ends inside the frame at byte {0}")]
@@ -83,6 +106,7 @@ pub(crate) enum Damage {
 pub(crate) struct FrameWriter<W> {
     out: W,
     checksum: Digest,
+    compressor: Option<Compressor<'static>>,
 }
 
 /// Reads frames, and returns each only after its checksum has passed.
@@ -95,16 +119,30 @@ pub(crate) struct FrameReader<R> {
 }
 
 impl<W: Write> FrameWriter<W> {
-    pub(crate) fn new(mut out: W) -> io::Result<Self> {
+    pub(crate) fn new(out: W) -> io::Result<Self> {
+        Self::with(out, Compression::None)
+    }
+
+    pub(crate) fn with(mut out: W, compression: Compression) -> io::Result<Self> {
+        let compressor = (compression == Compression::Zstd).then(|| Compressor::new(ZSTD_LEVEL));
         out.write_all(SIGNATURE)?;
-        Ok(Self { out, checksum: digest(&SHA256, SIGNATURE) })
+        Ok(Self { out, checksum: digest(&SHA256, SIGNATURE), compressor: compressor.transpose()? })
     }
 
     pub(crate) fn write(&mut self, kind: Kind, payload: &[u8]) -> io::Result<()> {
-        let length = u32::try_from(payload.len()).ok();
-        let length = length.filter(|&length| u64::from(length) <= PAYLOAD_BYTES_MAX);
-        let length = length.ok_or_else(|| io::Error::other("a page of keys is too large"))?;
-        let head = [&[kind as u8][..], &length.to_le_bytes()].concat();
+        if payload.len() as u64 > PAYLOAD_BYTES_MAX {
+            return Err(io::Error::other("a page of keys is too large"));
+        }
+        let compressor = self.compressor.as_mut().filter(|_| payload.len() >= COMPRESSED_BYTES_MIN);
+        let compressed = compressor.map(|it| it.compress(payload)).transpose()?;
+        let (kind, payload) = match &compressed {
+            Some(shorter) if shorter.len() < payload.len() => {
+                (kind as u8 | COMPRESSED, &shorter[..])
+            }
+            Some(_) | None => (kind as u8, payload),
+        };
+        let length = u32::try_from(payload.len()).expect("the limit fits into four bytes");
+        let head = [&[kind][..], &length.to_le_bytes()].concat();
         self.checksum = chained(&self.checksum, &head, payload);
         [&head, payload, self.checksum.as_ref()].iter().try_for_each(|it| self.out.write_all(it))
     }
@@ -156,11 +194,15 @@ impl<R: Read> FrameReader<R> {
             Kind::Omission,
             Kind::FieldTtls,
         ];
-        let kind = kinds.into_iter().find(|kind| *kind as u8 == head[0]).ok_or(Damage::Newer)?;
+        let kind = kinds.into_iter().find(|kind| *kind as u8 == head[0] & !COMPRESSED);
+        let kind = kind.ok_or(Damage::Newer)?;
         if kind == Kind::End && self.input.read(&mut [0])? > 0 {
             return Err(Damage::Malformed(self.position));
         }
-        Ok((kind, payload))
+        if head[0] & COMPRESSED == 0 {
+            return Ok((kind, payload));
+        }
+        Ok((kind, decompress(&payload).ok_or_else(|| self.malformed())?))
     }
 
     /// The bytes read so far.
@@ -191,7 +233,15 @@ impl<R: Read> FrameReader<R> {
 
 /// Whether a file that starts with these bytes is a backup of any format, or the start of one.
 pub(super) fn has_signature(start: &[u8]) -> bool {
-    start.iter().zip(&SIGNATURE[..SIGNATURE.len() - 2]).all(|(found, wanted)| found == wanted)
+    let signatures = [&SIGNATURE[..SIGNATURE.len() - 2], AGE_SIGNATURE];
+    signatures.iter().any(|it| start.iter().zip(*it).all(|(found, wanted)| found == wanted))
+}
+
+/// `None` if the payload is malformed, or would be longer than any that is written.
+fn decompress(payload: &[u8]) -> Option<Vec<u8>> {
+    let length = zstd::zstd_safe::get_frame_content_size(payload).ok()??;
+    let length = usize::try_from(length).ok().filter(|_| length <= PAYLOAD_BYTES_MAX)?;
+    zstd::bulk::decompress(payload, length).ok()
 }
 
 fn chained(previous: &Digest, head: &[u8], payload: &[u8]) -> Digest {
@@ -236,6 +286,22 @@ mod tests {
             changed[bit / 8] ^= 1 << (bit % 8);
             assert!(read(&changed).is_err(), "{bit}");
         }
+    }
+
+    #[test]
+    fn a_frame_is_compressed_only_if_that_shortens_it() {
+        let text = b"a value that repeats ".repeat(100);
+        let noise = (0..64_u8).flat_map(|it| digest(&SHA256, &[it]).as_ref().to_vec()).collect();
+        let [text, noise] = [text, noise].map(|payload| {
+            let mut bytes = Vec::new();
+            let mut frames = FrameWriter::with(&mut bytes, Compression::Zstd).unwrap();
+            frames.write(Kind::Keys, &payload).unwrap();
+            frames.finish().unwrap();
+            assert_eq!(read(&bytes).unwrap(), [payload]);
+            bytes
+        });
+        assert!(text.len() < 200, "{}", text.len());
+        assert_eq!(noise[SIGNATURE.len()], Kind::Keys as u8);
     }
 
     #[test]

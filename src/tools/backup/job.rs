@@ -9,6 +9,7 @@ use peerage_core::api::{Consistency, FUNCTIONS_BUCKET};
 
 use super::bucket::{self, Bucket};
 use super::copy::Copier;
+use super::file::Compression;
 use super::follow::single::SinglePoint;
 use super::output::Output;
 use super::status;
@@ -23,6 +24,7 @@ pub(crate) struct Job<'a> {
     pub(crate) command: &'static str,
     pub(crate) level: ReadLevel,
     pub(crate) no_snapshot: bool,
+    pub(crate) compression: Compression,
     /// Where temporary files go.
     pub(crate) folder: PathBuf,
     /// Whether it shows no progress.
@@ -56,13 +58,14 @@ impl Job<'_> {
                 partitions: status.partitions,
                 needs_every_site: level.meets_every_site(),
                 includes: self.includes,
+                compression: self.compression,
                 folder: &self.folder,
                 progress,
                 keys,
             };
             point.write(client, &header, out)?
         } else {
-            let output = Output::new(out, header)?;
+            let output = Output::new(out, header, self.compression)?;
             let mut copier = Copier { client, level: &level, output, progress };
             existing.iter().try_for_each(|(bucket, _)| copier.copy(bucket))?;
             // A node whose clock has jumped ahead meanwhile has hidden values with a TTL.

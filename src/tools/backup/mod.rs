@@ -2,14 +2,14 @@
 //!
 //! Both stream, and use only the newline-JSON protocol. `file.rs` and `keys.rs` have the
 //! format, and docs/backup.md the guarantees. `follow/` writes a continuous backup, and
-//! `directory/` reads one.
+//! `directory/` reads one. `storage.rs` adds and removes the encryption.
 
 pub(super) mod bucket;
 mod copy;
 pub(crate) mod create;
 mod cut;
 pub(super) mod directory;
-pub(super) mod file;
+pub(crate) mod file;
 pub(crate) mod follow;
 #[cfg(test)]
 mod fuzz;
@@ -21,6 +21,7 @@ pub(crate) mod omission;
 mod output;
 mod snapshots;
 pub(crate) mod status;
+pub(super) mod storage;
 pub(crate) mod verify;
 
 use std::path::Path;
@@ -32,13 +33,19 @@ use verify::Contents;
 /// Checks every byte of a backup file, a directory, or the piped input `-`. With
 /// `allows_partial`, a directory may lack its newest restore points.
 pub(crate) fn check(host: &Host, path: &Path, allows_partial: bool) -> Result<Contents, Failure> {
+    let check = |stored, length| {
+        let plain = storage::plain(host, stored)?;
+        plain.warn_if_unencrypted(host, path);
+        verify::check(host, plain.bytes, length)
+    };
     let checked = if path == Path::new("-") {
-        verify::check(host, host.files.piped_input(), None)
+        check(host.files.piped_input(), None)
     } else if host.files.kind(path) == Some(FileKind::Folder) {
         Ok(directory::verify(host, path, allows_partial)?)
     } else {
-        let file = verify::open(host, path)?;
-        verify::check(host, &file, file.size().ok())
+        let file = storage::open(host, path)?;
+        let length = file.size().ok();
+        check(Box::new(file), length)
     };
     checked.map_err(|why| Failure::Failed(format!("{}: {why}", path.display())))
 }

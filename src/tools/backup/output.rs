@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use super::bucket::Bucket;
-use super::file::{FrameWriter, Kind};
+use super::file::{Compression, FrameWriter, Kind};
 use super::keys;
 use super::omission::Omission;
 use super::verify::{Contents, Header};
@@ -19,8 +19,8 @@ pub(super) struct Output<W> {
 }
 
 impl<W: Write> Output<W> {
-    pub(super) fn new(out: W, header: Header) -> Result<Self, Failure> {
-        let mut frames = FrameWriter::new(out).map_err(cannot_write)?;
+    pub(super) fn new(out: W, header: Header, compression: Compression) -> Result<Self, Failure> {
+        let mut frames = FrameWriter::with(out, compression).map_err(cannot_write)?;
         frames.write(Kind::Header, &json(&header)).map_err(cannot_write)?;
         Ok(Self { frames, contents: Contents::new(header), has_field_ttls: false })
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, Read};
-use std::path::Path;
 
 use peerage_core::api::is_bucket_name;
 use serde::{Deserialize, Serialize};
@@ -11,8 +10,7 @@ use super::bucket::Bucket;
 use super::file::{Damage, FrameReader, Kind};
 use super::keys;
 use super::omission::Omission;
-use crate::tools::failure::Failure;
-use crate::tools::host::{Access, File, Host};
+use crate::tools::host::Host;
 use crate::tools::pages::Stored;
 use crate::tools::parts::Part;
 use crate::tools::text::{counted, utc};
@@ -64,12 +62,6 @@ pub(crate) struct Block {
     pub(crate) records: Vec<Stored>,
     /// Set if there is one record, whose value is a part of a collection.
     pub(crate) part: Option<Part>,
-}
-
-/// Opens a backup.
-pub(crate) fn open(host: &Host, path: &Path) -> Result<File, Failure> {
-    let cannot = |error| Failure::Usage(format!("cannot open {}: {error}", path.display()));
-    host.files.open(path, Access::Read).map_err(cannot)
 }
 
 /// Reads a whole backup of `length` bytes, and returns what it holds.

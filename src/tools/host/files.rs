@@ -11,7 +11,7 @@ pub(crate) trait Files: Debug + Send + Sync {
     fn open(&self, path: &Path, access: Access) -> io::Result<File>;
 
     /// The input that the name `-` stands for.
-    fn piped_input(&self) -> Box<dyn Read>;
+    fn piped_input(&self) -> Box<dyn Read + Send>;
 
     /// A file without a name, which is deleted when it is closed.
     fn temporary(&self, folder: &Path) -> io::Result<File>;
@@ -24,6 +24,12 @@ pub(crate) trait Files: Debug + Send + Sync {
 
     /// Whether the path names a pipe, a character device or an open descriptor.
     fn is_stream(&self, path: &Path) -> bool;
+
+    /// Whether the path is a URL of object storage that this host can reach. A file there is read
+    /// only from start to end, and temporary files need a local folder.
+    fn is_remote(&self, _path: &Path) -> bool {
+        false
+    }
 
     /// The absolute path of the file that `path` names or links to, which need not exist.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf>;

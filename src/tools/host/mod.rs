@@ -19,11 +19,24 @@ pub(crate) use progress::{Progress, Reporter, Tracker};
 /// The machine. Its parts can be replaced separately.
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
+    /// Set if the user has given a key for backups.
+    pub(crate) cipher: Option<Arc<dyn Cipher>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) files: Arc<dyn Files>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) reporter: Arc<dyn Reporter>,
+}
+
+/// Bytes that are read once, perhaps by another thread.
+pub(crate) type Input = Box<dyn Read + Send>;
+
+/// Encrypts and decrypts in the age format. A result is whole only if it ends without an error.
+pub(crate) trait Cipher: Debug + Send + Sync {
+    fn encrypt(&self, plain: Input) -> io::Result<Input>;
+
+    /// With a wrong key, the first read fails with [`io::ErrorKind::InvalidInput`].
+    fn decrypt(&self, encrypted: Input) -> io::Result<Input>;
 }
 
 /// Connects to the servers that an import reads.

@@ -33,8 +33,8 @@ use self::plan::{Plan, Target};
 use self::time::Moment;
 use self::writer::KeyWriter;
 use super::backup::omission::{self, Omission};
-use super::backup::verify::{self, Block, Contents, Reader};
-use super::backup::{directory, status};
+use super::backup::verify::{Block, Contents, Reader};
+use super::backup::{directory, status, storage};
 use super::client::{Client, WriteLevel, retry};
 use super::failure::Failure;
 use super::host::{File, FileKind, Host, Progress};
@@ -148,7 +148,7 @@ impl Restore<'_> {
         } else if self.has_time && kind.is_some() {
             "a backup file holds only one time; --at needs the directory of `backup follow`"
         } else {
-            return verify::open(host, path).map(drop);
+            return storage::open(host, path).map(drop);
         };
         Err(Failure::Usage(String::from(why)))
     }
@@ -166,7 +166,7 @@ impl Restore<'_> {
     /// Opens the backup. For a directory, says which restore point that is.
     fn open(&self, host: &Host, plan: &mut Plan) -> Result<File, Failure> {
         if host.files.kind(self.path) != Some(FileKind::Folder) {
-            return verify::open(host, self.path);
+            return storage::open_seekable(host, self.path);
         }
         let Moment { unix_ms, zone } = (self.moment)(plan.status.clock.now_ms)?;
         let at_ms = self.has_time.then_some(unix_ms);

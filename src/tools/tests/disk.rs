@@ -174,7 +174,7 @@ impl Files for Disk {
         }
     }
 
-    fn piped_input(&self) -> Box<dyn Read> {
+    fn piped_input(&self) -> Box<dyn Read + Send> {
         Box::new(io::empty())
     }
 

@@ -26,6 +26,7 @@ struct Notes(Arc<Mutex<Vec<String>>>);
 impl Machine {
     pub(super) fn host(self: &Arc<Self>, disk: &Disk) -> Host {
         Host {
+            cipher: None,
             clock: self.clone(),
             files: Arc::new(disk.clone()),
             network: self.clone(),

@@ -20,6 +20,7 @@ use super::pages::{PageFile, Pages};
 use super::records::{Op, Record, Selected, Value, read_chain, slot_of};
 use super::sort::{Item, Sorter};
 use crate::tools::backup::bucket::Bucket;
+use crate::tools::backup::file::Compression;
 use crate::tools::backup::keys::{put_bytes, take_bytes, take_number};
 use crate::tools::backup::omission::Lacks;
 use crate::tools::backup::output::Output;
@@ -83,7 +84,7 @@ pub(super) fn write(
     let scratch = host.files.temporary_folder();
     let mut merge = Merge::new(host, &scratch)?;
     read_chain(host, folder, chain, &mut |record| merge.add(record))?;
-    merge.write(folder, chain.last().map_or(0, |it| it.time_ms), out)
+    merge.write(folder, chain.last().map_or(0, |it| it.time_ms), Compression::None, out)
 }
 
 impl<'a> Merge<'a> {
@@ -105,6 +106,7 @@ impl<'a> Merge<'a> {
         self,
         source: &Path,
         started_ms: u64,
+        compression: Compression,
         out: impl Write,
     ) -> Result<Contents, Failure> {
         let Self { host, folder, mut outline, mut sorter } = self;
@@ -114,7 +116,7 @@ impl<'a> Merge<'a> {
         let mut merger = Merger {
             host: host.clone(),
             folder: folder.into(),
-            output: Output::new(out, header)?,
+            output: Output::new(out, header, compression)?,
             bucket: Bucket { name: String::new(), settings: None },
             batch: Vec::new(),
             batch_bytes: 0,

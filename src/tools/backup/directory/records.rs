@@ -15,8 +15,9 @@ use peerage_core::encoding::put_varint;
 use peerage_core::hash::BucketId;
 
 use super::listing::{Point, advice};
-use crate::tools::backup::file::{Damage, FrameReader, FrameWriter, Kind};
+use crate::tools::backup::file::{Compression, Damage, FrameReader, FrameWriter, Kind};
 use crate::tools::backup::keys::{self, put_bytes, take_bytes};
+use crate::tools::backup::storage::{self, Plain};
 use crate::tools::failure::Failure;
 use crate::tools::host::{Access, File, Host};
 use crate::tools::pages::{Stored, Version};
@@ -174,8 +175,8 @@ pub(crate) fn slot_of(bucket: PlacedBucket, key: &[u8]) -> u16 {
 }
 
 impl<'a> RecordWriter<'a> {
-    pub(crate) fn new(file: &'a File) -> io::Result<Self> {
-        let frames = FrameWriter::new(BufWriter::new(file))?;
+    pub(crate) fn new(file: &'a File, compression: Compression) -> io::Result<Self> {
+        let frames = FrameWriter::with(BufWriter::new(file), compression)?;
         Ok(Self { frames, payload: Vec::new(), key: Vec::new() })
     }
 
@@ -221,13 +222,22 @@ pub(crate) fn read_chain(
     let mut before = None;
     for &point in chain {
         let path = folder.join(point.name());
-        let file = host.files.open(&path, Access::Read).map_err(Damage::from);
-        file.and_then(|file| read_point(file, &link(point, before), take)).map_err(|why| {
+        let read = open_point(host, &path).and_then(|plain| {
+            if point.is_full {
+                plain.warn_if_unencrypted(host, &path);
+            }
+            read_point(plain.bytes, &link(point, before), take)
+        });
+        read.map_err(|why| {
             Failure::Failed(format!("{}: {why}{}", path.display(), advice(before)))
         })?;
         before = Some(point);
     }
     Ok(())
+}
+
+pub(crate) fn open_point(host: &Host, path: &Path) -> Result<Plain, Damage> {
+    storage::plain(host, Box::new(host.files.open(path, Access::Read)?))
 }
 
 /// Passes on the records of one restore point, which must end with `link`.

@@ -9,18 +9,19 @@
 
 use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::recorder::Chain;
 use crate::tools::backup::directory::listing::{Listing, Point};
-use crate::tools::backup::directory::records::{Op, read_chain};
+use crate::tools::backup::directory::records::{Op, open_point, read_chain};
 use crate::tools::backup::directory::state::{NEXT_STATE, STATE, State};
-use crate::tools::backup::file::has_signature;
+use crate::tools::backup::file::{Damage, has_signature};
 use crate::tools::backup::output::cannot_write;
+use crate::tools::backup::storage;
 use crate::tools::backup::verify::Header;
 use crate::tools::failure::Failure;
 use crate::tools::host::{Access, File, Host};
-use crate::tools::output_file;
+use crate::tools::output_file::{self, PRIVATE};
 
 const LOCK: &str = "lock";
 const NEXT_POINT: &str = "point.next";
@@ -29,6 +30,8 @@ const NEXT_POINT: &str = "point.next";
 pub(super) struct Keeper<'a> {
     host: &'a Host,
     folder: &'a Path,
+    /// Where temporary files go.
+    scratch: PathBuf,
     _lock: File,
     pub(super) listing: Listing,
     pub(super) state: State,
@@ -40,6 +43,7 @@ pub(super) struct Keeper<'a> {
 
 /// A restore point that is being written.
 pub(super) struct Draft {
+    /// A temporary file, if the point is still to be encrypted.
     pub(super) file: File,
     pub(super) chain: Chain,
     /// The point that it builds on; `None` for a full backup.
@@ -61,8 +65,9 @@ impl<'a> Keeper<'a> {
     /// Completes or removes what an interrupted run has left.
     pub(super) fn open(host: &'a Host, folder: &'a Path, lock: File) -> Result<Self, Failure> {
         let (listing, state) = (Listing::read(host, folder)?, State::default());
+        let scratch = storage::scratch_folder(host, folder);
         let mut keeper =
-            Self { host, folder, _lock: lock, listing, state, chain: None, checked: 0 };
+            Self { host, folder, scratch, _lock: lock, listing, state, chain: None, checked: 0 };
         keeper.discard_draft();
         host.files.sync_folder(folder).map_err(cannot_write)?;
         let next = folder.join(NEXT_STATE);
@@ -74,6 +79,19 @@ impl<'a> Keeper<'a> {
         keeper.state = State::read(host, &folder.join(STATE))
             .unwrap_or_else(|| State { cluster: keeper.read_cluster(), ..State::default() });
         Ok(keeper)
+    }
+
+    /// Fails if the newest full backup needs another key than the host has. Otherwise it would pass
+    /// for a damaged one, and be replaced by one that is open to everyone or to the wrong key.
+    pub(super) fn check_key(&self) -> Result<(), Failure> {
+        let Some(full) = self.listing.points.iter().rfind(|it| it.is_full) else { return Ok(()) };
+        let path = self.folder.join(full.name());
+        match open_point(self.host, &path) {
+            Err(why @ (Damage::Encrypted | Damage::WrongKey)) => {
+                Err(Failure::Usage(format!("{}: {why}", path.display())))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Deletes the points before the newest of these full backups that is intact.
@@ -107,26 +125,30 @@ impl<'a> Keeper<'a> {
             (chain, Some(last))
         } else {
             self.state.feeds.clear();
-            (Chain::new(self.host, self.folder)?, None)
+            (Chain::new(self.host, &self.scratch)?, None)
         };
-        Ok(Draft { file: self.create(NEXT_POINT).map_err(cannot_write)?, chain, before })
+        let file = match self.host.cipher {
+            Some(_) => self.host.files.temporary(&self.scratch),
+            None => self.create_point(),
+        };
+        Ok(Draft { file: file.map_err(cannot_write)?, chain, before })
     }
 
-    /// Makes a complete file a restore point.
-    pub(super) fn commit(&mut self, draft: Draft, point: Point) -> Result<(), Failure> {
+    /// Makes a complete file a restore point, and returns its size.
+    pub(super) fn commit(&mut self, draft: Draft, point: Point) -> Result<u64, Failure> {
+        let file = self.encrypted(draft.file).map_err(cannot_write)?;
+        let bytes = file.size().map_err(cannot_write)?;
         let is_first = self.listing.points.is_empty();
         self.state.newest = point.number;
         self.state.oldest = if is_first { point.number } else { self.listing.oldest };
-        draft
-            .file
-            .sync()
+        file.sync()
             .and_then(|()| self.state.write(&self.create(NEXT_STATE)?))
             .and_then(|()| self.rename(NEXT_POINT, &point.name()))
             .and_then(|()| self.rename(NEXT_STATE, STATE))
             .map_err(cannot_write)?;
         self.listing = Listing::read(self.host, self.folder)?;
         self.chain = Some((draft.chain, point));
-        Ok(())
+        Ok(bytes)
     }
 
     /// Frees the space of a point that will not be completed.
@@ -147,8 +169,11 @@ impl<'a> Keeper<'a> {
                 format!("{} lacks the state of its last restore point", self.folder.display())
             }
             Ok(_) if known.as_ref().is_some_and(|(_, end)| *end == last) => return Ok(known),
+            Ok(points) if self.lacks_encryption(points[0]) => {
+                format!("the restore points in {} are not encrypted", self.folder.display())
+            }
             Ok(points) => {
-                let (mut chain, mut failure) = (Chain::new(self.host, self.folder)?, None);
+                let (mut chain, mut failure) = (Chain::new(self.host, &self.scratch)?, None);
                 let read = read_chain(self.host, self.folder, points, &mut |record| {
                     let applied = chain.apply(record);
                     if applied.is_err() && matches!(record.op, Op::Page | Op::End) {
@@ -167,6 +192,19 @@ impl<'a> Keeper<'a> {
         };
         self.warn(&format!("{why}; a full backup follows"));
         Ok(None)
+    }
+
+    fn lacks_encryption(&self, point: Point) -> bool {
+        self.host.cipher.is_some()
+            && open_point(self.host, &self.folder.join(point.name()))
+                .is_ok_and(|it| !it.was_encrypted)
+    }
+
+    /// The file of a draft as it is stored.
+    fn encrypted(&self, draft: File) -> io::Result<File> {
+        let Some(cipher) = &self.host.cipher else { return Ok(draft) };
+        let file = self.create_point()?;
+        storage::encrypt(&**cipher, draft, &file).map(|()| file)
     }
 
     /// Records that the earlier points are not missing, but deleted.
@@ -213,6 +251,14 @@ impl<'a> Keeper<'a> {
 
     fn create(&self, name: &str) -> io::Result<File> {
         self.host.files.open(&self.folder.join(name), Access::Private)
+    }
+
+    /// In object storage it is a draft, so that it is uploaded only once, under its final name.
+    fn create_point(&self) -> io::Result<File> {
+        if !self.host.files.is_remote(self.folder) {
+            return self.create(NEXT_POINT);
+        }
+        self.host.files.open(&self.folder.join(NEXT_POINT), Access::Draft { mode: PRIVATE })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -3,7 +3,8 @@
 //! An increment is the change feed up to a cut, so the nodes store nothing for it.
 //!
 //! Any failure may pass, so it is tried again. The exceptions are a directory that another backup
-//! has locked, and wrong settings that show before the cluster has first been reached.
+//! has locked or that needs another key, and wrong settings that show before the cluster has first
+//! been reached.
 //!
 //! | where | what |
 //! | --- | --- |
@@ -33,8 +34,9 @@ use std::time::Duration;
 
 use super::directory::listing::Point;
 use super::directory::records::{Op, link};
+use super::file::Compression;
 use super::omission::{self, Omission};
-use super::output::{cannot_write, json};
+use super::output::json;
 use super::snapshots::Stop;
 use super::status::Status;
 use super::verify::Header;
@@ -236,6 +238,7 @@ impl<'a> Follower<'a> {
             Err(why) => return Err(Obstacle::Temporary(why)),
         };
         let keeper = Keeper::open(host, folder, lock).map_err(Obstacle::Temporary)?;
+        keeper.check_key().map_err(Obstacle::Permanent)?;
         if !self.has_started {
             let last = keeper.listing.chain_at(None).ok().and_then(<[Point]>::last);
             self.metrics.set_time(host, last.map_or(0, |point| point.time_ms));
@@ -285,7 +288,7 @@ impl<'a> Follower<'a> {
         let full_every_ms = settings.full_every_ms.min(settings.keep_ms);
         let mut draft = keeper.begin(&|full| full.time_ms.abs_diff(now_ms) >= full_every_ms)?;
         let feeds = Feeds {
-            recorder: Recorder::new(host, &draft.file, &mut draft.chain)?,
+            recorder: Recorder::new(host, &draft.file, Compression::Zstd, &mut draft.chain)?,
             positions: &mut keeper.state.feeds,
             partitions: status.partitions,
             cluster: &status.cluster,
@@ -311,8 +314,7 @@ impl<'a> Follower<'a> {
         let (keys, damaged) = (capture.feeds.recorder.keys.total(), capture.damaged.len());
         let omitted = std::mem::take(&mut capture.feeds.recorder.omitted);
         capture.finish(&link(point, draft.before))?;
-        let bytes = draft.file.size().map_err(cannot_write)?;
-        keeper.commit(draft, point)?;
+        let bytes = keeper.commit(draft, point)?;
         Ok(Added { point, started_ms: started_ms.min(time_ms), keys, bytes, damaged, omitted })
     }
 

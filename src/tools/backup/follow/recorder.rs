@@ -13,6 +13,7 @@ use crate::tools::backup::directory::pages::{Label, PageFile, Pages};
 use crate::tools::backup::directory::records::{
     Op, Record, RecordWriter, Selected, Value, slot_of,
 };
+use crate::tools::backup::file::Compression;
 use crate::tools::backup::omission::{self, Omission};
 use crate::tools::backup::output::cannot_write;
 use crate::tools::failure::Failure;
@@ -64,11 +65,12 @@ impl<'a> Recorder<'a> {
     pub(super) fn new(
         host: &'a Host,
         file: &'a File,
+        compression: Compression,
         chain: &'a mut Chain,
     ) -> Result<Self, Failure> {
         Ok(Self {
             host,
-            writer: RecordWriter::new(file).map_err(cannot_write)?,
+            writer: RecordWriter::new(file, compression).map_err(cannot_write)?,
             chain,
             keys: KeyCount::default(),
             metrics: None,

@@ -13,6 +13,7 @@ use super::feeds::Feeds;
 use super::recorder::{Chain, Recorder};
 use crate::tools::backup::directory::merge::Merge;
 use crate::tools::backup::directory::records::{Op, read_point};
+use crate::tools::backup::file::Compression;
 use crate::tools::backup::output::json;
 use crate::tools::backup::snapshots::Stop;
 use crate::tools::backup::verify::{Contents, Header};
@@ -28,6 +29,7 @@ pub(crate) struct SinglePoint<'a> {
     pub(crate) needs_every_site: bool,
     /// Whether the bucket of this name is copied.
     pub(crate) includes: &'a dyn Fn(&str) -> bool,
+    pub(crate) compression: Compression,
     /// Where temporary files go.
     pub(crate) folder: &'a Path,
     pub(crate) progress: &'a Progress,
@@ -51,7 +53,8 @@ impl SinglePoint<'_> {
         // This consumes the file, so its space is free again for the backup.
         read_point(file, &[], &mut |record| merge.add(record))
             .map_err(|why| Failure::Failed(format!("{}: {why}", folder.display())))?;
-        let contents = merge.write(Path::new("a temporary file"), header.started_ms, out)?;
+        let source = Path::new("a temporary file");
+        let contents = merge.write(source, header.started_ms, self.compression, out)?;
         let rest = contents.keys().saturating_sub(reported);
         self.progress.advance(rest, rest);
         Ok(contents)
@@ -67,7 +70,7 @@ impl SinglePoint<'_> {
             reported.set(reported.get() + new);
             self.progress.advance(new, new);
         };
-        let mut recorder = Recorder::new(host, file, &mut chain)?;
+        let mut recorder = Recorder::new(host, file, Compression::None, &mut chain)?;
         recorder.warns = false;
         recorder.write(Op::Header, &[], &json(header))?;
         recorder.on_reply = &report;

@@ -13,6 +13,7 @@ use peerage_core::api::FUNCTIONS_BUCKET;
 use peerage_core::hash::DEFAULT_BUCKET;
 
 use super::Omissions;
+use crate::tools::backup::file::Compression;
 use crate::tools::backup::job::Job;
 use crate::tools::backup::omission::Lacks;
 use crate::tools::client::{Client, ReadLevel};
@@ -56,6 +57,7 @@ impl RdbExport<'_> {
             command: "export",
             level: self.level.clone(),
             no_snapshot: self.no_snapshot,
+            compression: Compression::None,
             folder: self.folder.clone(),
             is_quiet: self.is_in_node,
             includes: &|name: &str| {
