@@ -5,6 +5,8 @@ COPY . .
 RUN cargo build --profile production --locked && strip target/production/peerage
 
 FROM debian:bookworm-slim
+# Encrypted backups need age.
+RUN apt-get update && apt-get install -y --no-install-recommends age && rm -rf /var/lib/apt/lists
 # `peerage model fetch` needs the public CAs.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /src/target/production/peerage /usr/local/bin/

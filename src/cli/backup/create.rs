@@ -32,7 +32,7 @@ pub(super) struct Create {
     /// Replace the file even if it is not a backup of this cluster
     #[arg(long)]
     replace: bool,
-    /// Do not compress, for a tool that deduplicates, or for a release up to 0.1.6
+    /// Do not compress, for a tool that deduplicates, or for release 0.1.5 and earlier
     #[arg(long)]
     no_compression: bool,
     #[command(flatten)]

@@ -11,7 +11,7 @@
 //! is altered, missing, repeated or out of place is noticed, and so is a truncated file.
 //!
 //! The length and the checksum are those of the stored payload, so nothing is decompressed before
-//! it has been checked. Releases up to 0.1.6 take a compressed frame for one of a newer format.
+//! it has been checked. Releases up to 0.1.5 take a compressed frame for one of a newer format.
 //!
 //! The signature is the 17 bytes `PEERAGE-BACKUP 1\n`. The chain detects accidents, and is no proof
 //! of who wrote the file.

@@ -3,8 +3,8 @@
 //! An edit stores only what the user chose. It keeps the key's type, its expiry and its other
 //! elements, and stores JSON as typed. It is refused if what it would replace has changed or
 //! expired since the page read it: the string, the siblings, the one element or the expiry. So is a
-//! delete, unless the user insists. A convergent bucket has no conditional writes, so there the
-//! page checks just before it writes.
+//! delete, unless the user insists. A convergent bucket and a weak level have no conditional
+//! writes, so there the page checks just before it writes.
 //!
 //! Siblings that a rule merges are shown and edited as one value. A value that is made of several
 //! siblings lasts as long as the last of them.
