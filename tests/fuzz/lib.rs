@@ -36,6 +36,7 @@ mod tools {
         mod keys;
         mod omission;
         mod output;
+        mod storage;
         mod verify;
 
         #[path = "../../../tests/fuzz/backup.rs"]

@@ -58,7 +58,7 @@ HARMLESS = re.compile(
     r"|caching|tracking|trackinginfo|unblock)"
     r"|config (get|help)|pubsub (help|numsub)|script (exists|help|load)"
     r"|cluster (countkeysinslot|getkeysinslot|help|info|keyslot|myid|nodes|shards|slots)"
-    r"|(memory|object|xgroup|xinfo) help"
+    r"|(acl|memory|module|object|xgroup|xinfo) help|acl whoami|module list"
 )
 #: The same for newline-JSON and HTTP.
 HARMLESS_JSON = {"BUCKETS", "CONFLICTS", "CONSISTENCY", "COUNT", "INFO", "KEYS", "PING", "RING"}
