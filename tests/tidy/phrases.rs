@@ -6,10 +6,11 @@ const SEARCHES: [&str; 5] =
     [".contains(", ".starts_with(", ".ends_with(", ".strip_prefix(", ".strip_suffix("];
 
 const ALLOWED: &[&str] = &[
-    // The words of the TOML parser and of the operating system.
+    // The words of the TOML parser, of the operating system and of the program `age`.
     "duplicate key",
     "unknown field `",
     "efused (os error",
+    "no identity matched",
     // A reply whose words Redis has fixed.
     "ERR Function not found",
     // Further phrases of a `Subcode`.

@@ -11,10 +11,11 @@ const FS_ITEMS: &str = "write copy rename hard_link create_dir create_dir_all se
 /// The other ways to do so, with the standard library, another library or the host of the tools.
 const WORDS: &str = "File::create File::create_new File::options generate_to save_history \
     Access::Overwrite Access::Private Access::Stream Access::Draft files.rename files.remove";
-const WRITERS: [&str; 4] = [
+const WRITERS: [&str; 5] = [
     "src/tools/output_file.rs",
-    // The file system below it.
+    // The file systems below it.
     "src/cli/host/files.rs",
+    "src/cli/host/s3/mod.rs",
     // A restore point and its state are committed together.
     "src/tools/backup/follow/keeper.rs",
     // New directories for short-lived nodes, and their logs.
