@@ -165,6 +165,18 @@ fn a_read_or_copy_beyond_the_memory_is_refused_at_once_and_locks_nothing() {
 }
 
 #[test]
+fn a_script_gets_a_quarter_of_a_small_node_with_any_number_of_keys() {
+    let script = "local t, s = {}, ('x'):rep(100000) for i = 1, 60 do t[i] = s .. i end return #t";
+    for keys in [&["0"][..], &["1", "a"], &["4", "a", "b", "c", "d"]] {
+        let (mut world, words) = (cluster(), [&["EVAL", script], keys].concat());
+        limit_memory(&mut world, 20_000_000);
+        assert_refused(&mut world, &words, "5000000 bytes of memory, all that memory_bytes allows");
+        limit_memory(&mut world, 80_000_000);
+        assert_eq!(run(&mut world, &words), Value::count(60));
+    }
+}
+
+#[test]
 fn only_the_keys_that_a_script_asks_for_count_towards_its_listing() {
     let mut world = cluster();
     run(&mut world, &["EVAL", "for i = 1, 500 do redis.call('set', 'k' .. i, i) end", "0"]);

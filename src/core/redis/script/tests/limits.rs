@@ -116,21 +116,6 @@ fn no_way_of_catching_errors_survives_an_abort() {
 }
 
 #[test]
-fn a_script_gets_a_quarter_of_a_small_node() {
-    let source = "local t = {} for i = 1, 3 do t[i] = string.rep(i, 2000000) end return #t";
-    let on = |memory| {
-        super::run_on(
-            crate::redis::eval::BulkBudget::new(memory, true),
-            TRANSACTION_STEPS_MAX,
-            source,
-            &[],
-        )
-    };
-    assert!(on(20_000_000).is_aborted_for("5000000 bytes of memory, all that memory_bytes allows"));
-    assert_eq!(on(80_000_000).text(), "3");
-}
-
-#[test]
 fn source_that_is_slow_to_compile_is_refused_first() {
     let distinct: Vec<String> = (0..30_000).map(|index| format!("{index}.5")).collect();
     let nested = "local a local function f() ".repeat(150);

@@ -14,7 +14,7 @@ use crate::api::Fault;
 use crate::api::transaction::Statement;
 use crate::hash::BucketId;
 use crate::limits::TRANSACTION_STEPS_MAX;
-use crate::redis::eval::{self, BulkBudget, Environment, Keyspace, Stop};
+use crate::redis::eval::{self, Environment, Keyspace, Stop};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Type, Value, aborted, commands};
 
@@ -26,10 +26,6 @@ struct Run {
 
 /// Runs a script that declares the key `k`, with so many steps left.
 fn run_within(steps: u64, source: impl AsRef<[u8]>, arguments: &[Bytes]) -> Run {
-    run_on(BulkBudget::default(), steps, source, arguments)
-}
-
-fn run_on(budget: BulkBudget, steps: u64, source: impl AsRef<[u8]>, arguments: &[Bytes]) -> Run {
     let head = [b"eval", source.as_ref(), b"1", b"k"];
     let statement = Statement::new(head.into_iter().chain(arguments.iter().map(AsRef::as_ref)));
     let (mut builder, bucket) = (Builder::new(BucketId::default()), BucketId::default());
@@ -37,8 +33,7 @@ fn run_on(budget: BulkBudget, steps: u64, source: impl AsRef<[u8]>, arguments: &
     let transaction = builder.into_single(1 << 20);
     let spent_steps = TRANSACTION_STEPS_MAX - steps;
     let environment = Environment { spent_steps, ..Environment::new(&transaction, 1_000, 1) };
-    let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)))
-        .with_budget(budget);
+    let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
     let result = eval::run(&mut keyspace, &transaction).map_err(|stop| match stop {
         Stop::Aborted(fault) => fault,
         Stop::Missing(_) | Stop::Unlisted | Stop::Cold => {

@@ -16,7 +16,7 @@ use crate::api::{
 };
 use crate::hash::{Key, Token};
 use crate::limits::{SCAN_TIMEOUT_MS, SPANNING_TIMEOUT_MS};
-use crate::redis::eval::{Effect, Environment, Keyspace, Stop};
+use crate::redis::eval::{BulkBudget, Effect, Environment, Keyspace, Stop};
 use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script, trace};
 use crate::shard::calls::cuts::Cut;
@@ -543,7 +543,8 @@ impl TransactionOp {
         let time_us = cx.clocks.script_time_us(cx.now, transaction.statements.len());
         let environment = Environment { time_us, ..environment };
         let mut keyspace =
-            Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
+            Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)))
+                .with_budget(BulkBudget::new(cx.node_memory(), true));
         let value = eval::run(&mut keyspace, &transaction);
         cx.turn_budget.spend(cx.now.mono, keyspace.steps());
         let value = match value {

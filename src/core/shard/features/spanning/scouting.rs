@@ -11,7 +11,7 @@ use super::fetches::Fetches;
 use crate::api::Transaction;
 use crate::hash::Key;
 use crate::limits::TRANSACTION_STEPS_MAX;
-use crate::redis::eval::{self, Environment, Keyspace};
+use crate::redis::eval::{self, BulkBudget, Environment, Keyspace};
 use crate::shard::calls::Context;
 
 /// The runs that must have missed a key first. Most scripts need fewer.
@@ -50,6 +50,7 @@ pub(super) fn guess_keys(
     let pages = &mut |id| fetches.page(id, &mut BTreeSet::new());
     let spent_steps = TRANSACTION_STEPS_MAX.saturating_sub(u64::from(GROWTH) * reach.steps);
     let mut keyspace = Keyspace::new(Environment { spent_steps, ..environment }, fetches.values())
+        .with_budget(BulkBudget::new(cx.node_memory(), true))
         .with_pages(pages)
         .with_keys(stand_in);
     let _ = eval::run(&mut keyspace, transaction);
