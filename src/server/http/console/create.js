@@ -1,6 +1,6 @@
 // The dialog that creates a key of any type.
 
-import { chosenLevel, isConditional, keyApi, keyLink } from "./api.js";
+import { isConditional, keyApi, keyLink } from "./api.js";
 import { h, show } from "./dom.js";
 import { ask, editor, expect } from "./editor.js";
 import { TYPES, newElement } from "./elements.js";
@@ -10,12 +10,6 @@ const STRING = {
   add: ({ api, isOrdered, read }, [value], headers) => (isConditional(isOrdered, read)
     ? api.put(value, {}, headers) : api.put(value, { context: read.context })),
 };
-
-/** At `available`, a key that cannot be read is written with a context that replaces nothing. */
-function unreadable(error) {
-  if (chosenLevel() !== "available" || error.status !== 503) throw error;
-  return { values: [], context: "", isDegraded: true };
-}
 
 export function createKey(root, { bucket, isOrdered }) {
   const [name, boxes] = [editor("Key"), h("div")];
@@ -31,7 +25,7 @@ export function createKey(root, { bucket, isOrdered }) {
   async function write() {
     const [key, words] = [name.read(), element.read()];
     const api = keyApi(bucket, key);
-    const read = await api.siblings().catch(unreadable);
+    const read = await api.siblings();
     expect(read.values.length === 0, "this key exists already");
     await kind().add({ api, isOrdered, read }, words, isOrdered && { "If-None-Match": "*" });
     location.hash = keyLink(bucket, key);
