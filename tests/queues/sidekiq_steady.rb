@@ -15,7 +15,7 @@ if $PROGRAM_NAME == __FILE__
   $stdin.each_line do |number|
     Note.perform_async(number.to_i)
     puts number
-  rescue Redis::BaseError => error
+  rescue Redis::BaseError, Errno::ECONNRESET => error
     warn error
     puts "failed"
   end

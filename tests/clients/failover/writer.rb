@@ -9,7 +9,7 @@ def write(order)
     sleep 0.1
     master.rpush(key, number)
     $stdout.syswrite("#{key} #{number} #{Time.now.to_f}\n")
-  rescue Redis::BaseError => error
+  rescue Redis::BaseError, Errno::ECONNRESET => error
     warn "#{key} #{error}"
   end
 end

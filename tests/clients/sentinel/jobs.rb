@@ -22,7 +22,8 @@ if $PROGRAM_NAME == __FILE__
     Report.set(queue: "kept").perform_async(number)
     puts "#{number} #{(Time.now.to_f * 1000).to_i}"
     Report.perform_async(number)
-  rescue Redis::BaseError => error
+  # The library does not wrap the reset of a connection that a dying server had yet to accept.
+  rescue Redis::BaseError, Errno::ECONNRESET => error
     warn error
   end
 end
