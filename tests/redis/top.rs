@@ -103,6 +103,35 @@ fn top_finds_the_largest_keys_of_every_type_and_bucket_and_shows_keys_as_text() 
 }
 
 #[test]
+fn top_buckets_agrees_with_what_each_node_stores() {
+    let nodes = cluster(4, 1);
+    let addr = nodes[0].addr();
+    let created = cli(&["bucket", "set", "db1", "--single-partition", "--addr", &addr]);
+    assert!(created.status.success(), "{}", printed(&created));
+    let mut client = nodes[0].resp();
+    for (database, keys) in [(0, 60), (1, 7)] {
+        client.say(&format!("SELECT {database}"));
+        for number in 10..10 + keys {
+            let write = command(&format!("KV.PUT k{number} value LEVEL all"));
+            wait_for("the write", || {
+                let replies = pipeline(&mut client, std::slice::from_ref(&write));
+                (!matches!(replies[0], Value::Error(_))).then_some(())
+            });
+        }
+    }
+    let found = rows(&nodes[0], "buckets", &["bucket", "node", "keys", "bytes"]);
+    let found = found.as_array().unwrap();
+    assert_eq!((&found[0], found.len()), (&json!(["db1", null, 7, 56]), 10));
+    assert_eq!(found[5], json!(["default", null, 60, 480]));
+    let status = cli(&["status", "-o", "json", "--addr", &addr]);
+    let status: Json = serde_json::from_slice(&status.stdout).unwrap();
+    for member in status["members"].as_array().unwrap() {
+        let own = found.iter().filter(|row| row[1] == member["name"]);
+        assert_eq!(own.map(|row| row[2].as_u64().unwrap()).sum::<u64>(), member["usage"]["keys"]);
+    }
+}
+
+#[test]
 fn top_needs_the_admin_role_and_shows_the_names_of_tokens() {
     let (node, tokens) = guarded(&[]);
     let file = node.data.with_extension("token");

@@ -1,7 +1,9 @@
-//! `top`: the hottest keys, the busiest clients and the largest keys of the whole cluster.
+//! `top`: the hottest keys, the busiest clients, the largest keys and the sizes of the buckets.
 
 mod activity;
 mod largest;
+mod shares;
+mod sizes;
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -13,6 +15,8 @@ use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
 use activity::Activity;
+use largest::Largest;
+use sizes::Scan;
 
 /// Default request timeout, in milliseconds.
 const TIMEOUT_MS: u32 = 5_000;
@@ -34,14 +38,17 @@ const ALL_COLUMNS: &[&str] = &[
     "type",
     "bytes",
     "length",
+    "node",
+    "keys",
 ];
 
 /// Arguments of `top`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Examples:
-  peerage top                            all three lists; scans for large keys for at most 5 s
+  peerage top                            hot, clients and largest; scans for at most 5 s
   peerage top largest --bucket sessions  scans every key of one bucket
+  peerage top buckets                    keys and bytes by bucket and node
   watch peerage top hot -o table         follows the hottest keys
 
 Hot keys and clients are estimated from samples of the last 10 to 20 seconds, which every member is
@@ -50,7 +57,7 @@ Exit codes: 1 a member did not answer or the scan did not end; what was found is
 pub(crate) struct Top {
     /// Show only this list
     list: Option<List>,
-    /// Rows of each list
+    /// Rows of each list, except that of the buckets
     #[arg(long, value_name = "N", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
     limit: u16,
@@ -66,6 +73,8 @@ enum List {
     Clients,
     /// The keys that take the most bytes; reads every key
     Largest,
+    /// The keys and bytes of each bucket, and each node's share by the ring; reads every key
+    Buckets,
 }
 
 /// One list, ready to be shown.
@@ -80,7 +89,7 @@ impl Top {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (flags, limit) = (self.client.outside_buckets(), usize::from(self.limit));
         let mut client = flags.client_with_timeout(TIMEOUT_MS)?;
-        let buckets = largest::buckets(&mut client, self.client.bucket.as_deref())?;
+        let buckets = sizes::buckets(&mut client, self.client.bucket.as_deref())?;
         let wants = |list| self.list.is_none_or(|wanted| wanted == list);
         let (mut rankings, mut problems) = (Vec::new(), Vec::new());
         if wants(List::Hot) || wants(List::Clients) {
@@ -88,10 +97,12 @@ impl Top {
             rankings.extend(wants(List::Hot).then(|| activity.hottest(&buckets, limit)));
             rankings.extend(wants(List::Clients).then(|| activity.busiest(limit)));
         }
-        if wants(List::Largest) {
+        if self.list == Some(List::Buckets) {
+            rankings.push(shares::ranking(&mut client, buckets)?);
+        } else if wants(List::Largest) {
             let time = self.list.is_none().then_some(SCAN_TIME);
-            let mut scan = largest::Scan::new(buckets, limit);
-            match scan.run(&mut client, time) {
+            let (mut scan, mut largest) = (Scan::new(buckets), Largest::new(limit));
+            match scan.run(&mut client, time, |key| largest.add(key)) {
                 Err(failure) if rankings.is_empty() && scan.keys == 0 => return Err(failure),
                 Err(failure) => problems.push(format!("the scan failed: {failure}")),
                 Ok(()) if !scan.is_complete() => problems.push(format!(
@@ -100,7 +111,7 @@ impl Top {
                 )),
                 Ok(()) => {}
             }
-            rankings.push(scan.into_ranking());
+            rankings.push(largest.into_ranking(&scan));
         }
         show(&rankings, self.client.format(), &mut io::stdout().lock()).map_err(Failure::output)?;
         if problems.is_empty() {
