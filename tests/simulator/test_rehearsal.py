@@ -206,6 +206,18 @@ class Page(Case):
         self.assertIn("log append", self.texts("#picture .words"))
         self.assertIn("100", self.data["diagrams"])
 
+    def test_the_list_has_every_request_and_a_filter(self):
+        self.click("details:has(#requests) summary")
+        requests = self.data["clients"]["requests"]
+        while self.browser.find_element(By.ID, "more-requests").is_displayed():
+            self.click("#more-requests")
+        self.assertEqual(self.texts("#requests button"), [str(it["id"]) for it in requests])
+        self.browser.find_element(By.ID, "request-filter").send_keys("incr REFUSED")
+        refused = [it for it in requests if it["outcome"] == "refused" and "INCR" in it["request"]]
+        self.assertEqual(self.texts("#requests button"), [str(it["id"]) for it in refused])
+        self.click("#requests button")
+        self.assertIn("INCR hits", self.texts("#showing")[0])
+
     def test_keys_and_values_stay_text(self):
         self.click(".slot[title^=SET]")
         self.assertIn(f"SET {MARKUP} {MARKUP}", self.texts("#listed td"))

@@ -1,7 +1,7 @@
 // What the clients saw: a timeline of their requests, and the tables of the text report. A click
 // on the timeline lists the requests of that moment, and shows the diagram of one.
 const OUTCOMES = ["ok", "aborted", "error", "unknown", "refused"];
-const SLOTS = 120, LISTED_MAX = 8;
+const SLOTS = 120, LISTED_MAX = 8, PAGE_ROWS = 200;
 const seen = run.clients;
 const COUNTED = ["ok", "refused", "unknown", "error", ...(seen?.total.aborted ? ["aborted"] : [])];
 
@@ -50,18 +50,41 @@ function showRequest(request) {
   show(drawn ? run.diagrams[drawn.id] : run);
 }
 
+function listRequests(id, listed, total) {
+  const names = ["request", "at", "node", "command", "outcome", "after", "reply"];
+  fillTable(id, names, listed.map((it) =>
+    ["", time(it.sent_us), it.node, it.request, it.outcome, time(it.latency_us), it.reply]))
+    .forEach((line, index) => element(line.firstChild, "button", listed[index].id)
+      .addEventListener("click", () => {
+        showRequest(listed[index]);
+        $("showing").scrollIntoView({ block: "nearest" });
+      }));
+  if (total > listed.length) element($(id), "caption", `${listed.length} of ${total} requests`);
+}
+
+// All requests in the order sent, or those that contain every word of the filter.
+function drawRequestList() {
+  let rows = PAGE_ROWS;
+  const fill = () => {
+    const words = $("request-filter").value.toLowerCase().split(" ");
+    const found = seen.requests.filter((it) => {
+      const text = `${it.node} ${it.request} ${it.outcome} ${it.reply}`.toLowerCase();
+      return words.every((word) => text.includes(word));
+    });
+    listRequests("requests", found.slice(0, rows), found.length);
+    $("more-requests").hidden = found.length <= rows;
+  };
+  $("request-filter").addEventListener("input", () => { rows = PAGE_ROWS; fill(); });
+  $("more-requests").addEventListener("click", () => { rows *= 2; fill(); });
+  fill();
+}
+
 function chooseSlot(slot, requests) {
   document.querySelector(".slot.chosen")?.classList.remove("chosen");
   slot.classList.add("chosen");
   const listed = [...requests]
     .sort((a, b) => severity(b) - severity(a) || isDrawn(b) - isDrawn(a)).slice(0, LISTED_MAX);
-  const names = ["request", "at", "node", "command", "outcome", "after", "reply"];
-  fillTable("listed", names, listed.map((it) =>
-    ["", time(it.sent_us), it.node, it.request, it.outcome, time(it.latency_us), it.reply]))
-    .forEach((line, index) => element(line.firstChild, "button", listed[index].id)
-      .addEventListener("click", () => showRequest(listed[index])));
-  if (requests.length > listed.length)
-    element($("listed"), "caption", `${listed.length} of ${requests.length} requests`);
+  listRequests("listed", listed, requests.length);
   showRequest(listed[0]);
   $("listed").scrollIntoView({ block: "center" });
 }
@@ -132,6 +155,7 @@ function drawClients() {
     element($("totals"), "span", `${seen.total[outcome]} ${outcome}`);
   }
   drawTimeline();
+  drawRequestList();
   fillTable("groups",
     ["from", "phase", "site", "command", ...COUNTED, "p50", "p99", "max"],
     seen.groups.map((it) => [time(seen.phases[it.phase].from_us), seen.phases[it.phase].name,
