@@ -7,7 +7,7 @@ use std::time::Duration;
 use peerage_client as client;
 use peerage_core::api::Mode;
 use peerage_core::config::Config;
-use peerage_core::hash::DEFAULT_BUCKET;
+use peerage_core::hash::{DEFAULT_BUCKET, Key};
 use peerage_core::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
 use peerage_server::{LinkControl, Node, NodeOptions, StartError};
 use serde_json::{Value, json};
@@ -493,7 +493,10 @@ impl Cluster {
                     return Err(Failure::Failed(failure.text));
                 }
                 let Some(node) = waiting.first() else { return Ok(()) };
-                if reaches_all(node) && self.client_of(node).get(PROBE_KEY).await.is_ok() {
+                if reaches_all(node)
+                    && (self.lacks_probe_majority(node)
+                        || self.client_of(node).get(PROBE_KEY).await.is_ok())
+                {
                     waiting.remove(0);
                     continue;
                 }
@@ -511,6 +514,15 @@ impl Cluster {
             let reasons = reasons.join("\n  ");
             Err(Failure::Failed(format!("running, but not answering yet:\n  {reasons}{advice}")))
         })
+    }
+
+    /// Whether a node knows that too many replicas of the probe are not running to answer it.
+    fn lacks_probe_majority(&self, node: &Node) -> bool {
+        let view = node.view();
+        let Some(layout) = view.layout.as_deref() else { return false };
+        let replicas = layout.replica_set(Key::plain(PROBE_KEY).token.partition(layout.partitions));
+        let running = self.running().filter(|it| replicas.contains(&it.view().me));
+        2 * running.count() <= replicas.len()
     }
 
     /// The banner printed once the cluster is ready.
