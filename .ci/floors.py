@@ -54,6 +54,7 @@ EXCUSE_CEILINGS = {
     "a cache had the newest value, and a later read missed it": 4,
     "a damaged replica took back an expired value": 4,
     "a damaged replica voted behind a gap in its log": 4,
+    "a deferred write was handed over after its request id was forgotten": 4,
     "a fault destroyed a hint before the reply arrived": 4,
     "a hint was deleted after a disk lost its write": 6,
     "a read of a damaged replica could have missed a write": 4,

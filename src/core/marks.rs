@@ -131,6 +131,9 @@ pub const NAMES: &[&str] = &[
     "a hint had to be read from the disk to be handed off",
     "a hint was lost to corruption",
     "a handoff delivered all hints of a replica",
+    "a write was deferred because no replica could take it",
+    "a read was served from deferred writes",
+    "a replica led a deferred write",
     // Replicas.
     "a replica merged siblings",
     "a plain write was too old to win against the log",

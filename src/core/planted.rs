@@ -76,6 +76,9 @@ bugs! {
     HintNotDurable = "hint-not-durable",
     /// A hint is deleted when it is sent to its replica, instead of when the replica has it. H1.
     HintDeletedWhenSent = "hint-deleted-when-sent",
+    /// A node drops a write that it has accepted at `available` when it finds no replica to hand it
+    /// to. D1.
+    DeferredWriteDropped = "deferred-write-dropped",
     /// A delete covers only the values at its coordinator, not those of a majority, so a value that
     /// has not reached the coordinator survives. T2.
     DeletedUnheard = "deleted-unheard",

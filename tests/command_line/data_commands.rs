@@ -446,6 +446,21 @@ fn the_dev_prompt_kills_restarts_partitions_and_heals_from_a_pipe() {
 }
 
 #[test]
+fn dev_restarts_a_node_without_a_majority_and_it_takes_every_write_at_available() {
+    let each =
+        |line: &str| (0..20).map(|it| line.replace('#', &it.to_string())).collect::<Vec<_>>();
+    let script = [
+        "kill 1,2,3,4,5\nrestart 1\n",
+        &each("@1 set k# v# --level available\n@1 get k# --level available\n").concat(),
+        "restart 2,3,4,5\n",
+    ];
+    let output = cli_with_input(&["dev", "--port", "0"], script.concat().as_bytes());
+    let text = printed(&output);
+    assert_eq!(output.status.code(), Some(0), "{text}");
+    assert!(each("\nv#\n").iter().all(|value| text.contains(value)), "{text}");
+}
+
+#[test]
 fn the_sites_of_dev_write_at_local_while_they_are_apart() {
     let script = "partition eu | us\n@eu set k tea --level local\n@us set k coffee --level local\n\
                   @eu get k --level local\n@us get k --level local\npartition eu | ap\nheal\n";

@@ -190,6 +190,20 @@ pub enum WriteContext {
     Known,
     /// A context token from a read, not yet verified. An empty token supersedes nothing.
     Token(Bytes),
+    /// That of a SET which a node accepted earlier, when no replica could take it. Only that node
+    /// sends one.
+    Deferred(Box<Deferral>),
+}
+
+/// What a node decides when it accepts a SET in place of a replica. A stored type.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deferral {
+    /// The client's context token, if it sent one. The SET replaces nothing else.
+    pub token: Option<Bytes>,
+    /// The timestamp of the value.
+    pub hlc: Hlc,
+    /// The expiry time in milliseconds since the Unix epoch; 0 means never.
+    pub expiry_ms: u64,
 }
 
 /// The origin of a batch and its isolation requirement.
@@ -431,6 +445,13 @@ impl Op {
             | Self::Outcome { .. }
             | Self::Conflicts { .. } => false,
         }
+    }
+
+    /// The deferral of a SET that is being handed over.
+    #[inline]
+    pub(crate) fn deferral(&self) -> Option<&Deferral> {
+        let Self::Put { context: WriteContext::Deferred(it), .. } = self else { return None };
+        Some(it)
     }
 
     /// The expiry of the written value. For a batch, the expiry that all items share, or else

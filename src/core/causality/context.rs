@@ -31,7 +31,7 @@
 use super::{Actor, Dot, Entry, VersionVector};
 use crate::encoding::put_varint;
 use crate::hash::{PartitionId, crc16};
-use crate::limits::CONTEXT_BYTES_MAX;
+use crate::limits::{CONTEXT_BYTES_MAX, SIBLINGS_MAX};
 
 const FORMAT: u8 = 1;
 
@@ -56,8 +56,8 @@ pub(crate) struct CausalContext {
     pub(crate) vector: VersionVector,
     /// Single writes, the most recent first.
     pub(crate) dots: Vec<Dot>,
-    /// The name of a request, whose attempts are all one value.
-    pub(crate) attempts: Option<Actor>,
+    /// The names of requests. All attempts of a request are one value.
+    pub(crate) attempts: Vec<Actor>,
     /// Whether `vector` also covers siblings that the client was not shown.
     pub(crate) has_unseen: bool,
 }
@@ -65,27 +65,52 @@ pub(crate) struct CausalContext {
 impl CausalContext {
     /// The context for a client that is shown one of the siblings that `vector` covers.
     pub(crate) fn of_one_sibling(vector: VersionVector, shown: &Entry) -> Self {
-        Self { vector, dots: vec![shown.dot], attempts: shown.name(), has_unseen: true }
+        let attempts = shown.name().into_iter().collect();
+        Self { vector, dots: vec![shown.dot], attempts, has_unseen: true }
+    }
+
+    /// Adds a request that may have no dot yet. Its marker removes an attempt that arrives later.
+    pub(crate) fn add_request(&mut self, name: Actor) {
+        self.vector.add_retry_marker(name);
+        self.attempts.insert(0, name);
+        self.attempts.truncate(SIBLINGS_MAX);
+    }
+
+    /// Removes a request, and returns whether the client had seen it.
+    pub(crate) fn remove_request(&mut self, name: Actor) -> bool {
+        self.vector.drop_retry_markers(|marker| marker.actor == name);
+        self.attempts.extract_if(.., |seen| *seen == name).count() > 0
+    }
+
+    /// Adds all that another client has seen. Neither context may have unseen siblings.
+    pub(crate) fn join(&mut self, mut other: Self) {
+        self.vector.join(&other.vector);
+        other.dots.retain(|dot| !self.dots.contains(dot));
+        other.attempts.retain(|name| !self.attempts.contains(name));
+        self.dots.append(&mut other.dots);
+        self.attempts.append(&mut other.attempts);
     }
 
     /// Whether the client has seen this sibling.
     pub(crate) fn covers(&self, entry: &Entry) -> bool {
         !self.has_unseen && self.vector.covers(entry.dot)
             || self.dots.contains(&entry.dot)
-            || self.attempts.is_some() && !entry.is_part() && entry.name() == self.attempts
+            || !self.attempts.is_empty()
+                && !entry.is_part()
+                && entry.name().is_some_and(|name| self.attempts.contains(&name))
     }
 
     /// This context without the part that only compare-and-set uses.
     pub(crate) fn only_seen(mut self) -> Self {
         if std::mem::take(&mut self.has_unseen) {
-            self.vector.retain(|actor, _| Some(actor) == self.attempts);
+            self.vector.retain(|actor, _| self.attempts.contains(&actor));
         }
         self
     }
 
     /// Whether the vector alone says what the client has seen.
     pub(crate) fn is_vector(&self) -> bool {
-        self.dots.is_empty() && self.attempts.is_none() && !self.has_unseen
+        self.dots.is_empty() && self.attempts.is_empty() && !self.has_unseen
     }
 
     pub(crate) fn encode(&self, partition: PartitionId) -> Vec<u8> {
@@ -93,7 +118,7 @@ impl CausalContext {
             return encode_context(partition, &self.vector);
         }
         let mut pairs: Vec<_> = self.dots.iter().map(|dot| [dot.actor.0, dot.seq]).collect();
-        pairs.extend(self.attempts.map(|name| [name.0, 0]));
+        pairs.extend(self.attempts.iter().map(|name| [name.0, 0]));
         pairs.extend(self.has_unseen.then_some([0, 0]));
         encode(partition, &self.vector, pairs.as_flattened())
     }
@@ -104,7 +129,7 @@ impl CausalContext {
         for pair in words.as_chunks().0 {
             match *pair {
                 [0, 0] => context.has_unseen = true,
-                [name, 0] => context.attempts = Some(Actor(name)),
+                [name, 0] => context.attempts.push(Actor(name)),
                 [actor, seq] => context.dots.push(Dot { actor: Actor(actor), seq }),
             }
         }

@@ -6,9 +6,11 @@
 //! renewal is dropped where it meets such an object. The attempts of a retried write are one value,
 //! so the renewal of any of them counts.
 //!
-//! A purge looks like such a removal, so it waits for the other sites (`partition/stability.rs`).
-//! It does not wait for every replica, or one dead node would keep all expired values in memory.
-//! So an extension that a purge may miss names no origin, and outlives a concurrent delete.
+//! A purge looks like such a removal, so it waits for the writes of a majority, in every site
+//! (`expiry/horizon.rs`). It does not wait for every replica, or one dead node would keep all
+//! expired values in memory. So an extension that reaches no majority before the old expiry is
+//! lost. The levels `available`, `sloppy` and `one` accept that. At the others, an extension names
+//! its origin only if there are sites: without them, only a delete at those three can miss it.
 
 use super::{Actor, Dot, Entry, Object};
 use crate::planted::{Bug, planted};

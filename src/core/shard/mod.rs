@@ -63,7 +63,7 @@ pub use replica::{
 };
 pub(crate) use replica::{Condition as ReplicaCondition, MemoryBudget, MemoryUse};
 pub use replication::anti_entropy::{Divergence, SyncConfig};
-pub use replication::hints::{HintBytes, HintsHeld, hinted};
+pub use replication::hints::{DeferredWrite, HintBytes, HintsHeld, deferred, hinted};
 pub(crate) use replication::{SiteLag, SiteLags};
 pub(crate) use view::plan::{
     Isolation, Order, is_isolated_write, is_spanning_script, makes_expiry_durable, may_share_log,

@@ -1,12 +1,14 @@
 //! Invariant V6: once failures are detected, a read, write or delete at `available` succeeds
-//! through any node that reaches a healthy replica of its key.
+//! through any node that reaches a healthy replica of its key. In a cluster with more nodes than
+//! replicas, a SET needs no replica.
 //!
 //! That is asked twice: right after the faults, while some nodes stay down and others may be
 //! rebuilding, and on both sides of a split of the healed cluster. Both sides write the same keys
 //! with contexts, so the final reads check that all those writes survive as siblings (D1, D2).
 
 use peerage_core::api::Consistency;
-use peerage_core::hash::Key;
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::limits::HINT_BYTES_DEFAULT;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
@@ -59,14 +61,28 @@ pub(super) fn check_side(world: &mut World, side: &[Place]) {
         requests.insert(0, Request::Delete { key: key.clone(), context: Context::Absent });
         requests.push(probe(&world.truth, key));
     }
-    let is_held = |key| {
+    let is_held = |key: &Key| {
         liveness::intact_replicas(&world.truth, &world.hosts, side, world.truth.partition(key)).0
             > 0
     };
-    let requests =
-        requests.iter().filter(|it| it.keys().into_iter().all(is_held)).cloned().collect();
+    let may_defer = side.iter().all(|&place| can_defer(world, place));
+    let is_served = |request: &Request| {
+        may_defer && matches!(request, Request::Set { .. })
+            || request.keys().into_iter().all(is_held)
+    };
+    let requests = requests.into_iter().filter(is_served).collect();
     world.env.books.check("V6");
     liveness::require_replies(world, side, requests, (Consistency::Available, IS_AVAILABLE));
+}
+
+/// Whether a node stays in a cluster with more nodes than replicas, and has room for hints.
+fn can_defer(world: &World, place: Place) -> bool {
+    let host = &world.hosts[place];
+    world.env.options.hint_bytes == HINT_BYTES_DEFAULT
+        && host.layout().is_some_and(|layout| {
+            layout.roles.len() > layout.replica_set(PartitionId(0)).len()
+                && !layout.is_leaving(host.node)
+        })
 }
 
 fn is_wanted(world: &World) -> bool {

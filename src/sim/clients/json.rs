@@ -277,8 +277,14 @@ impl Client {
         let named = id.map_or_else(String::new, |id| format!(",\"request_id\":\"{id}\""));
         let at_quorum = level != Consistency::One;
         // Otherwise it would go through the log, which the linearizability oracle covers.
+        // And a write that must succeed at `available` must not need a replica for its reply.
+        let must_be_plain = level == Consistency::Available && !self.draws;
         let previous = |id, context: &str| {
-            if at_quorum && context.is_empty() { "" } else { asks_for_previous(id) }
+            if at_quorum && context.is_empty() || must_be_plain {
+                ""
+            } else {
+                asks_for_previous(id)
+            }
         };
         match request {
             Request::Get { key, siblings } => {
@@ -649,6 +655,7 @@ fn on_final_read(io: &mut Io<'_>, key: &Key, answer: &Answer) {
         io.note_time();
         check_doubles(io.truth, key, &values);
         io.truth.history.settled(io.truth.partition(key), key, &values);
+        io.truth.check_handed_over(io.hosts, key);
         io.truth.final_values.insert(key.clone(), values);
     }
 }

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peerage_core::hash::Key;
+
 use super::GroundTruth;
 use crate::machines::Hosts;
 use crate::scenario::Place;
@@ -87,6 +89,15 @@ impl GroundTruth {
         let host = &hosts[place];
         (host.disk.misreads > 0)
             .then(|| Cause::new("a bad disk read", host.started.0..=self.history.now_us).at(place))
+    }
+
+    /// Checks that the deferred writes of a key have reached a replica, unless a fault has hit the
+    /// only disk that held them.
+    pub(crate) fn check_handed_over(&mut self, hosts: &Hosts, key: &Key) {
+        let damage = |place| Some((place, self.last_damage(place).or(self.misread(hosts, place))?));
+        let damage: Vec<_> =
+            self.history.deferring_places(key).into_iter().filter_map(damage).collect();
+        self.history.check_handed_over(key, &damage);
     }
 
     /// A new process has replayed its log.

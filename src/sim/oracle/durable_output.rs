@@ -173,6 +173,10 @@ pub(crate) fn check_acknowledged(
     let needed = if majority { replica_set / 2 + 1 } else { 1 };
     let acks = acks.unwrap_or(Acks { home: needed, fallback: 0 });
     // During a ring change `home` is of the set with fewer, which need not include the leader.
+    let is_deferred = !majority && truth.history.is_deferred_durably(id);
+    if is_deferred && (acks.home, acks.fallback) == (0, 1) {
+        return;
+    }
     let lacks_leader = acks.home == 0 && !truth.ring.has_changed();
     if lacks_leader || acks.home + acks.fallback < needed {
         let text = format!("write {} reports {acks:?}, but the required count is {needed}", id.0);

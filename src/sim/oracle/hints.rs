@@ -1,13 +1,15 @@
 //! Hinted handoff oracle, invariant H1: a hint is deleted only once all home replicas have it.
+//! The history judges deferred writes, of which it learns here.
 
 use std::collections::BTreeMap;
 
 use peerage_core::causality::Dot;
 use peerage_core::hash::Key;
 use peerage_core::shard::message::ReplicaItem;
-use peerage_core::shard::{HINT_BUCKET, Record, hinted};
+use peerage_core::shard::{HINT_BUCKET, Record, deferred, hinted};
 
-use super::GroundTruth;
+use super::history::Held;
+use super::{GroundTruth, WriteId};
 use crate::machines::Hosts;
 use crate::scenario::Place;
 use crate::trace::excuses::Reason;
@@ -16,12 +18,39 @@ const LOST_DELIVERY: Reason = Reason::anomaly("a hint was deleted after a disk l
 
 /// The latest contents of each hint, by node and hint key.
 #[derive(Debug, Default)]
-pub(crate) struct Hints(BTreeMap<(Place, Key), ReplicaItem>);
+pub(crate) struct Hints {
+    items: BTreeMap<(Place, Key), ReplicaItem>,
+    /// The deferred writes that each hint has held. A crash may bring back earlier contents.
+    deferred: BTreeMap<(Place, Key), Vec<WriteId>>,
+}
 
 impl Hints {
     /// Drops the hints of a node whose disk is gone.
     pub(crate) fn forget(&mut self, place: Place) {
-        self.0.retain(|(other, _), _| *other != place);
+        self.items.retain(|(other, _), _| *other != place);
+        self.deferred.retain(|(other, _), _| *other != place);
+    }
+
+    /// Tracks a put of deferred writes, and returns them.
+    pub(super) fn on_deferred(
+        &mut self,
+        truth: &mut GroundTruth,
+        place: Place,
+        record: &Record,
+    ) -> Vec<WriteId> {
+        let Some((key, writes)) = deferred(record) else { return Vec::new() };
+        let held = writes.into_iter().filter_map(|write| {
+            let id = *truth.values.get(&(key.clone(), write.value.clone()))?;
+            let expiry_ms = write.deferral.expiry_ms;
+            Some(Held { id, request: write.id, value: write.value, expiry_ms })
+        });
+        let held: Vec<Held> = held.collect();
+        let before = self.deferred.entry((place, record.key.clone())).or_default();
+        truth.history.deferred(place, &key, before, &held);
+        let ids: Vec<WriteId> = held.iter().map(|it| it.id).collect();
+        before.retain(|id| !ids.contains(id));
+        before.extend(&ids);
+        ids
     }
 
     /// Tracks a put of a hint, and checks its deletion.
@@ -37,11 +66,11 @@ impl Hints {
         }
         let name = (place, record.key.clone());
         if let Some(item) = hinted(record) {
-            self.0.insert(name, item);
+            self.items.insert(name, item);
             return;
         }
         let layout = hosts[place].layout();
-        let (Some(item), Some(layout)) = (self.0.remove(&name), layout) else { return };
+        let (Some(item), Some(layout)) = (self.items.remove(&name), layout) else { return };
         let replica_set =
             layout.replica_set(record.partition).iter().filter(|&&node| !layout.is_given_up(node));
         let members: Vec<Place> =
@@ -102,7 +131,7 @@ mod tests {
         world.run_until(4_000_000);
         let hint = |name| Key::new(HINT_BUCKET, Bytes::from_static(name));
         world.truth.ledger.keep(0, &hint(name), &item(named));
-        world.puts.hints.0.insert((0, hint(b"one")), item(&dots()));
+        world.puts.hints.items.insert((0, hint(b"one")), item(&dots()));
         let gone = Record {
             key: hint(b"one"),
             partition: world.truth.partition(&Key::plain("k")),

@@ -96,7 +96,8 @@
 //! * V3: a healthy site serves reads, writes and deletes at `local`, even if it is cut off.
 //! * V4: a restarted node is settled only once it can vote in every log.
 //! * V5: one sick replica fails no request.
-//! * V6: once failures are detected, one healthy replica serves requests at `available`.
+//! * V6: once failures are detected, one healthy replica serves requests at `available`, and any
+//!   node with room accepts a SET.
 //! * OL1, OL2: under any load, a healthy cluster reports no unknown outcome and keeps answering.
 //! * HC1, HC2: health reports requests that keep failing, and nothing in a healthy cluster.
 //! * A1: a leader applies a request once, and no other request under its id; no reader sees it

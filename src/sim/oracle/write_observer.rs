@@ -10,7 +10,7 @@ use peerage_core::shard::{Batch, Record, Seq};
 use peerage_core::store::Corruption;
 
 use super::hints::Hints;
-use super::{GroundTruth, Mint, ordered};
+use super::{GroundTruth, Mint, WriteId, ordered};
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
 use crate::trace::excuses::Reason;
@@ -41,6 +41,7 @@ struct Undurable {
     group: Option<u64>,
     /// The put's trace events, if the trace is kept.
     kept: Vec<EventId>,
+    deferred: Vec<WriteId>,
 }
 
 impl WriteObserver {
@@ -60,6 +61,7 @@ impl WriteObserver {
         truth.note_time(hosts, env.now_us);
         check_no_gap(truth, hosts, (place, pid), batch);
         let (mut stored, mut dropped, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+        let mut deferred = Vec::new();
         for record in &batch.records {
             env.note(place, "put", &record.key.bytes);
             ordered::void_lost_writes(truth, hosts, put, record);
@@ -106,6 +108,7 @@ impl WriteObserver {
             truth.history.were_removed(record.partition, &record.removed);
             check_dropped(truth, hosts, place, record);
             self.hints.on_put(truth, hosts, place, record);
+            deferred.extend(self.hints.on_deferred(truth, place, record));
             if record.object.ctx.has_retry_markers() {
                 self.last_marker_us = Some(env.now_us);
             }
@@ -118,7 +121,7 @@ impl WriteObserver {
             truth.ledger.put(place, record);
         }
         let group = batch.group.map(|group| group.id);
-        self.undurable.insert(put, Undurable { dots: stored, dropped, group, kept });
+        self.undurable.insert(put, Undurable { dots: stored, dropped, group, kept, deferred });
     }
 
     /// Handles the report that all puts of a shard up to `last` are durable.
@@ -131,6 +134,7 @@ impl WriteObserver {
             ordered::check_vote(truth, put);
             let Some(mut put) = self.undurable.remove(&put) else { continue };
             kept.append(&mut put.kept);
+            put.deferred.iter().for_each(|&id| truth.history.deferred_durably(id));
             truth.ledger.dropped(place, put.dropped);
         }
         if !kept.is_empty() {

@@ -70,6 +70,8 @@ pub enum Variation {
     /// At `strict`, the pages of an [`Op::Scan`] list the names of one instant. They must begin at
     /// cursor 0, go to one shard, and pass each cursor on unchanged.
     AtOneInstant,
+    /// [`Op::Get`] and [`Op::Put`] use no replica, but the deferred writes of this node.
+    Deferred,
 }
 
 impl Request {

@@ -72,11 +72,17 @@ impl Layout {
     /// a masterless cluster that shows one winner and has no merge rule for the key.
     #[inline]
     pub(crate) fn orders_writes(&self, key: &Key) -> bool {
-        !key.bucket.is_internal()
-            && self.mode() != Mode::PrimarySecondary
-            && !self.is_linearizable(key.bucket)
+        self.has_plain_writes(key.bucket)
             && !self.is_convergent(key.bucket)
             && !self.keeps_losers(key)
+    }
+
+    /// Whether clients can write a bucket without the log.
+    #[inline]
+    pub(crate) fn has_plain_writes(&self, bucket: BucketId) -> bool {
+        !bucket.is_internal()
+            && self.mode() != Mode::PrimarySecondary
+            && !self.is_linearizable(bucket)
     }
 
     /// The keys and fields of a bucket that are searched and embedded.

@@ -113,7 +113,7 @@ impl Layout {
         !self.extension.sites.is_empty()
     }
 
-    /// Whether a change of expiry names its origin (`causality/renewal.rs`).
+    /// Whether a change of expiry names its origin at any level (`causality/renewal.rs`).
     pub(crate) fn has_renewals(&self) -> bool {
         self.names_sites()
     }

@@ -4,11 +4,15 @@
 //! | --- | --- | --- |
 //! | a majority | at `sloppy` | at `one` |
 //! | fewer, but several | with all of those | at `one` |
-//! | one | at `one` | |
+//! | one or none | at `one` | |
 //!
 //! The second attempt covers what the coordinator cannot know: a replica that is rebuilding, has a
 //! corrupt record or has only just failed. It follows only a refusal, which has applied nothing. A
 //! scan, a count or a search does not begin with fewer than a majority.
+//!
+//! If no replica takes a SET, the coordinator defers it, and serves it to a GET that no replica
+//! answers (`replication/hints/deferred.rs`). That needs a cluster with nodes to spare, because in
+//! any other an OUTCOME can promise that a write will never be applied.
 //!
 //! Full replicas serve reads and miss writes. Where they are a majority, a read asks all replicas.
 //!
@@ -24,7 +28,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::Context;
 use super::own_requests::OwnRequests;
 use crate::api::deadline::Deadline;
-use crate::api::{Consistency, Fault, Op, Reply, Request, Variation, WriteContext};
+use crate::api::{Consistency, Expiry, Fault, Op, Reply, Request, Variation, WriteContext};
 use crate::causality::NodeId;
 use crate::hash::Key;
 use crate::marks::sometimes;
@@ -50,6 +54,10 @@ struct Attempts {
     /// The write to start if the current attempt, which then only reads its key, succeeds.
     probed: Option<Box<Request>>,
     second: Option<Box<Request>>,
+    /// The attempt that needs no replica.
+    deferred: Option<Box<Request>>,
+    /// The reply for a read whose key turns out to have no deferred write.
+    refusal: Option<Reply>,
     deadline: Deadline,
 }
 
@@ -64,13 +72,16 @@ impl Attempts {
     /// The attempt that follows a reply, unless that reply is for the client.
     fn next(&mut self, reply: &Reply, now: Mono) -> Option<Box<Request>> {
         let (probed, left_ms) = (self.probed.take(), self.deadline.left_ms(now));
-        let mut request = if lacks_replicas(reply) {
-            let second = self.second.take().filter(|_| left_ms > 0)?;
+        let mut request = if !lacks_replicas(reply) {
+            probed?
+        } else if let Some(second) = self.second.take().filter(|_| left_ms > 0) {
             sometimes!("a refused request at available was tried again with one replica");
             self.is_degraded = true;
             second
         } else {
-            probed?
+            let deferred = self.deferred.take().filter(|_| left_ms > 0 && lacks_leader(reply))?;
+            self.refusal = (!deferred.op.is_write()).then(|| reply.clone());
+            deferred
         };
         request.left_ms = left_ms;
         Some(request)
@@ -90,8 +101,15 @@ impl Context<'_> {
             return;
         }
         let deadline = Deadline::after(self.now.mono, request.left_ms);
-        let mut attempts =
-            Attempts { is_degraded: false, probed: None, second: Some(at_one), deadline };
+        let (deferred, second) = (self.deferred_attempt(&at_one), Some(at_one));
+        let mut attempts = Attempts {
+            is_degraded: false,
+            probed: None,
+            second,
+            deferred,
+            refusal: None,
+            deadline,
+        };
         if let Some((key, place)) = self.weakest_place(&request.op) {
             let is_write = request.op.is_write();
             let joint = self.view.joint_replicas(place.partition).filter(|_| is_write);
@@ -123,6 +141,20 @@ impl Context<'_> {
             request.level = Consistency::All;
         }
         self.available.open.insert(ticket, attempts);
+    }
+
+    /// The attempt without a replica, for a GET or a SET that does not depend on the old value. A
+    /// session cannot record a write that has no dot.
+    fn deferred_attempt(&self, at_one: &Request) -> Option<Box<Request>> {
+        let may_defer = match at_one.op.expiry() {
+            Expiry::Kept => false,
+            Expiry::At(at_ms) if at_ms <= self.now.unix_ms => false,
+            Expiry::Never | Expiry::After(_) | Expiry::At(_) => !at_one.previous,
+        };
+        let (Op::Get { key } | Op::Put { key, .. }) = &at_one.op else { return None };
+        let replicas = self.view.place(key).ok()?.replica_set;
+        (may_defer && at_one.session.is_none() && self.view.layout()?.roles.len() > replicas.len())
+            .then(|| Box::new(Request { variation: Some(Variation::Deferred), ..at_one.clone() }))
     }
 
     /// Whether the members that report no room leave some partition without a majority for writes.
@@ -200,7 +232,9 @@ impl Context<'_> {
                 self.available.open.insert(ticket, attempts);
                 return self.available.retries.push_back((ticket, request));
             }
-            if attempts.is_degraded && !matches!(*reply, Reply::Fault(_)) {
+            if matches!(*reply, Reply::Fault(_)) {
+                reply = attempts.refusal.map_or(reply, Box::new);
+            } else if attempts.is_degraded {
                 sometimes!("a request at available succeeded without a majority");
                 reply = Box::new(Reply::Degraded(reply));
             }
@@ -211,15 +245,14 @@ impl Context<'_> {
 
 /// Whether a request was refused because too few replicas served it in time.
 fn lacks_replicas(reply: &Reply) -> bool {
+    lacks_leader(reply)
+        || matches!(reply, Reply::Fault(Fault::KeyInUse | Fault::TimedOut | Fault::Stale { .. }))
+}
+
+/// Whether a request was refused because replicas are unreachable or out of order.
+pub(crate) fn lacks_leader(reply: &Reply) -> bool {
     matches!(
         reply,
-        Reply::Fault(
-            Fault::Unavailable { .. }
-                | Fault::KeyInUse
-                | Fault::DiskStalled { .. }
-                | Fault::Damaged { .. }
-                | Fault::TimedOut
-                | Fault::Stale { .. }
-        )
+        Reply::Fault(Fault::Unavailable { .. } | Fault::DiskStalled { .. } | Fault::Damaged { .. })
     )
 }

@@ -244,6 +244,7 @@ pub(crate) fn build_job(
         is_retry: request.attempt == Attempt::Again,
         previous: request.previous,
         has_session: request.session.is_some(),
+        names_origins: demand.works_in_a_minority() && replicas.len() > 1,
         copies: copies_for(demand, copies),
     };
     Ok((partition, Box::new(job)))

@@ -690,6 +690,7 @@ mod tests {
             is_retry: true,
             previous: false,
             has_session: false,
+            names_origins: false,
             copies: Copies::Any(0),
         };
         assert_eq!(results.replay(&job), Some(reply));

@@ -4,7 +4,7 @@ use super::inputs::Features;
 use crate::api::size::Size;
 use crate::api::transaction::{Notice, Scope};
 use crate::api::{
-    Broadcast, Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply, Request,
+    Broadcast, Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply, Request, Variation,
 };
 use crate::causality::NodeId;
 use crate::cluster::RefusedRequests;
@@ -131,6 +131,9 @@ impl Features {
         request: Box<Request>,
     ) -> Result<(), Fault> {
         match &request.op {
+            _ if request.variation == Some(Variation::Deferred) => {
+                self.hints.serve_deferred(cx, ticket, request)
+            }
             Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } => {
                 write::begin(cx, ticket, request)
             }

@@ -207,6 +207,7 @@ pub(crate) struct OmittedValue {
 
 /// A request as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct Job {
     pub(crate) task: Task,
     /// The id under which its result is remembered.
@@ -217,6 +218,8 @@ pub(crate) struct Job {
     pub(crate) previous: bool,
     /// Whether the client carries a session, which needs to know what the reply depends on.
     pub(crate) has_session: bool,
+    /// Whether its changes of expiry give way to a concurrent delete (`causality/renewal.rs`).
+    pub(crate) names_origins: bool,
     pub(crate) copies: Copies,
 }
 
@@ -485,6 +488,7 @@ impl Job {
             is_retry: false,
             previous: false,
             has_session: false,
+            names_origins: false,
             copies,
         })
     }

@@ -172,7 +172,7 @@ fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
 #[test]
 fn available_uses_a_majority_or_else_every_reachable_replica_and_says_which() {
     let key = Key::plain("k");
-    for case in cases().filter(|case| case.known && case.level == Consistency::One) {
+    for case in cases().filter(|it| it.known && it.level == Consistency::One && it.up() > 0) {
         let (mut world, majority) = (case.world(&key), case.replica_set / 2 + 1);
         for request in [get(&key), put(&key, "after", WriteContext::Known), delete(&key)] {
             let request = Request { level: Consistency::Available, ..request };

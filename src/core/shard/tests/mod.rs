@@ -2,6 +2,7 @@
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test names what it is about, and no more")]
 
+mod available;
 mod blocked_clients;
 mod buckets;
 mod bulk_repair;

@@ -20,7 +20,9 @@ pub(crate) fn check_request(layout: &Layout, request: &Request) -> Result<(), Fa
     let asked = if let Op::Outcome { id, .. } = request.op {
         Some(id)
     } else {
-        request.request_id.filter(|_| request.attempt == Attempt::Again && request.op.is_write())
+        // A conversion waits for deferred writes, so none of them had an attempt before it.
+        let is_retry = request.attempt == Attempt::Again && request.op.deferral().is_none();
+        request.request_id.filter(|_| is_retry && request.op.is_write())
     };
     // The records of earlier requests have stayed in the old partitions.
     let Some(request_id) = asked.filter(|id| {

@@ -83,6 +83,12 @@ impl Demand {
         self.level == Consistency::Sloppy
     }
 
+    /// Whether the level is one of those that `available` becomes, whose clients go on deleting and
+    /// renewing keys on the small side of a split.
+    pub(crate) fn works_in_a_minority(self) -> bool {
+        matches!(self.level, Consistency::Sloppy | Consistency::One)
+    }
+
     /// A majority, counted by site if this is. It is for what a request does on its own behalf.
     pub(crate) fn majority(self) -> Self {
         if self.is_by_site() { Self::at(self.level) } else { Self::MAJORITY }

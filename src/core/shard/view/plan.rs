@@ -106,7 +106,11 @@ pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Pat
     let plain_unless = |condition, path| if condition { path } else { Path::Plain };
     match &request.op {
         Op::Conditional(command) => plan_command(command, view),
-        Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } if logs_writes => Path::Log,
+        // The bucket of a deferred write may have become linearizable since, and the log would let
+        // it replace newer values.
+        Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } if logs_writes => {
+            plain_unless(request.op.deferral().is_none(), Path::Log)
+        }
         Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
             plan_write(request, key, view, facts)
         }

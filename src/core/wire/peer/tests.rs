@@ -11,8 +11,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::api::{
-    Attempt, BatchKind, Cause, Consistency, Expiry, Fault, Holding, Item, OnlyIf, Op, Reply,
-    Request, RequestId, Scan, WriteContext, Written,
+    Attempt, BatchKind, Cause, Consistency, Deferral, Expiry, Fault, Holding, Item, OnlyIf, Op,
+    Reply, Request, RequestId, Scan, WriteContext, Written,
 };
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::cluster::{Ballot, ClusterId, Hello, Layout, Role, node_id};
@@ -133,7 +133,12 @@ impl Draw {
     }
 
     fn context(&mut self) -> WriteContext {
-        self.maybe(Self::bytes).map_or(WriteContext::Known, WriteContext::Token)
+        let token = self.maybe(Self::bytes);
+        if self.below(4) > 0 {
+            return token.map_or(WriteContext::Known, WriteContext::Token);
+        }
+        let (hlc, expiry_ms) = (Hlc(self.number()), self.number());
+        WriteContext::Deferred(Box::new(Deferral { token, hlc, expiry_ms }))
     }
 
     fn expiry(&mut self) -> Expiry {

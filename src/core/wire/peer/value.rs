@@ -13,6 +13,7 @@
 //! | item | key, object, list of dots, 0 or 1 and then a stamp |
 //! | stamp | id 16, milliseconds 8, dot, fingerprint 8, flags 1: 1 existed, 2 in a logged batch |
 //! | expiry | kind 1: 1 kept, 2 after, 3 at; except for 1, milliseconds 8 |
+//! | context | kind 1: 0 none, 1 a token, 2 deferred; bytes of the token, or of postcard |
 //! | request | flags 1, level 1, [r 1], [w 1], [id 16], `[expiry]`, kind 1, key, context, value |
 //! | expire | request to kind, key, condition 1: 1 has no TTL, 2 has a TTL; 4 earlier, 8 later |
 //! | batch | request to kind, 0 any, 1 isolated, 2 replay and hlc 8; list of key, value |
@@ -60,6 +61,7 @@ const OP_EXPIRE: u8 = 4;
 const OP_EXPIRES: u8 = 5;
 const CONTEXT_KNOWN: u8 = 0;
 const CONTEXT_TOKEN: u8 = 1;
+const CONTEXT_DEFERRED: u8 = 2;
 const REPLY_WRITTEN: u8 = 0;
 const REPLY_BATCH: u8 = 1;
 const REPLY_OTHER: u8 = 2;
@@ -404,6 +406,10 @@ fn put_context(out: &mut BytesMut, context: &WriteContext) {
             out.put_u8(CONTEXT_TOKEN);
             put_bytes(out, token);
         }
+        WriteContext::Deferred(deferral) => {
+            out.put_u8(CONTEXT_DEFERRED);
+            put_bytes(out, &postcard::to_stdvec(deferral).expect("it is encoded into memory"));
+        }
     }
 }
 
@@ -411,6 +417,7 @@ fn take_context(reader: &mut Reader) -> Option<WriteContext> {
     match reader.u8()? {
         CONTEXT_KNOWN => Some(WriteContext::Known),
         CONTEXT_TOKEN => Some(WriteContext::Token(reader.bytes()?)),
+        CONTEXT_DEFERRED => take_postcard(&reader.bytes()?).map(WriteContext::Deferred),
         _ => None,
     }
 }

@@ -14,7 +14,7 @@ use peerage_core::causality::{Dot, Entry, Object, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
 
 use super::dots::Dots;
-use super::{Claim, Facts, History, Read};
+use super::{Claim, Facts, History, Read, Write};
 use crate::trace::excuses::{Cause, Reason};
 
 const GONE: &str = "T2 deleted values stay deleted";
@@ -123,7 +123,8 @@ impl History {
     }
 
     /// The changes of expiry whose value a delete or another value has replaced. They count as
-    /// ordered before that write.
+    /// ordered before that write. An expiry counts as such a delete for a change that was made at a
+    /// weak level and not acknowledged by a majority.
     pub(super) fn void_renewals<'a>(
         &'a self,
         partition: PartitionId,
@@ -146,7 +147,16 @@ impl History {
                 .filter(|it| !is_rival(it))
                 .filter_map(|it| self.events.get(&(partition, *it)));
             let mut others = events.filter(|event| event.value.as_ref() != Some(&entry.payload));
+            let is_of_minority = |dot: &Dot| {
+                let write = self.events.get(&(partition, *dot)).and_then(|event| event.write);
+                facts.entries.get(dot).is_some_and(Entry::is_renewal)
+                    && write.and_then(|id| self.writes.get(&id)).is_some_and(Write::is_of_minority)
+            };
             others.any(|it| !it.past.contains(&entry.dot) && copies().any(|&dot| it.may_know(dot)))
+                || own.is_some_and(|own| {
+                    own.past.iter().any(|dot| facts.over.contains(dot))
+                        && own.past.iter().chain([&entry.dot]).any(is_of_minority)
+                })
         };
         renewals.filter(is_void).map(|entry| &entry.dot)
     }

@@ -9,6 +9,7 @@
 
 mod batches;
 mod causal_past;
+mod deferred;
 mod deletions;
 mod dots;
 mod exemptions;
@@ -38,6 +39,8 @@ use crate::scenario::sites::SITES_MAX;
 use crate::trace::excuses::{Cause, Excuses};
 pub(crate) use batches::Hidden;
 use causal_past::join_shown;
+use deferred::Deferred;
+pub(crate) use deferred::Held;
 use dots::Dots;
 use exemptions::FORFEIT;
 pub(crate) use reach::{Reach, Read};
@@ -79,6 +82,8 @@ pub(crate) struct Seen {
     /// Upper bound: those events, all copies of values that retries duplicated (the client saw one
     /// of each), and everything that they superseded.
     pub(crate) at_most: Dots,
+    /// The deferred writes among them, which may get their events later.
+    pub(crate) deferred: BTreeSet<WriteId>,
 }
 
 /// A read that returned all siblings of a key.
@@ -139,6 +144,7 @@ pub(crate) struct History {
     named: BTreeMap<WriteId, RequestId>,
     /// Writes that only change an expiry, by request id, since their value does not identify them.
     renewals: BTreeMap<(Key, RequestId), WriteId>,
+    deferrals: BTreeMap<WriteId, Deferred>,
 }
 
 /// Dots are minted per partition.
@@ -149,6 +155,8 @@ type Event = (PartitionId, Dot);
 struct Facts {
     dots: Dots,
     by_value: BTreeMap<Bytes, Dots>,
+    /// The writes that nodes have deferred, by value.
+    deferred: BTreeMap<Bytes, WriteId>,
     writes: Vec<WriteId>,
     /// The deletes. A coordinator's record does not say which of them it executes.
     deletes: Vec<WriteId>,
@@ -266,7 +274,8 @@ pub(crate) struct Mint<'a> {
 
 impl History {
     /// Records that a client is about to send a write.
-    pub(crate) fn begin(&mut self, id: WriteId, key: Key, claim: Claim, deletes: bool) {
+    pub(crate) fn begin(&mut self, id: WriteId, key: Key, mut claim: Claim, deletes: bool) {
+        self.complete_claim(&key, &mut claim);
         let facts = self.keys.entry(key.clone()).or_default();
         facts.writes.push(id);
         if deletes {
@@ -311,8 +320,11 @@ impl History {
         }
         let mut past = self.past_of(partition, key, mint.replaced, dot);
         let mut copies = self.copies_of(partition, mint.replaced, &past);
-        let mut perhaps =
-            if mint.value.is_none() { self.claimed_by_deletes(key) } else { Dots::default() };
+        let mut perhaps = Dots::default();
+        if mint.value.is_none() {
+            perhaps = self.claimed_by_deletes(key);
+            perhaps.join(&self.claimed_by_expired(&mint));
+        }
         // Any writer may replace an event that is already superseded, even if its coordinator does
         // not know that yet: a token covers the event through its successors.
         let is_gone = |dot: &Dot| self.is_gone(partition, key, *dot);
@@ -327,7 +339,7 @@ impl History {
             let at_most = match &write.claim {
                 Claim::Known => None,
                 Claim::Forged(_) => Some(&nothing),
-                Claim::Seen(Seen { surely, at_most }) => {
+                Claim::Seen(Seen { surely, at_most, .. }) => {
                     join_shown(&mut past, surely, |dot| self.events.get(&(partition, dot)));
                     copies.extend(at_most.difference(&past));
                     Some(at_most)
@@ -355,6 +367,7 @@ impl History {
             facts.named.join(&facts.deleted);
         }
         self.keep_event(&mint, past, perhaps, copies);
+        self.on_handed_over(&mint);
     }
 
     fn keep_event(&mut self, mint: &Mint<'_>, past: Dots, perhaps: Dots, copies: Dots) {
@@ -447,11 +460,17 @@ impl History {
     pub(crate) fn seen_by(&self, partition: PartitionId, key: &Key, values: &[Bytes]) -> Seen {
         let (mut seen, nothing) = (Seen::default(), Dots::default());
         let Some(facts) = self.keys.get(key) else { return seen };
-        for copies in values.iter().filter_map(|value| facts.by_value.get(value)) {
+        for value in values {
+            // The reader may have seen a deferred write on its node, where it has no dot.
+            let deferred = facts.deferred.get(value);
+            if let Some(&id) = deferred {
+                self.see_deferred(&mut seen, id);
+            }
+            let copies = facts.by_value.get(value).unwrap_or(&nothing);
             for dot in copies {
                 let event = self.events.get(&(partition, *dot));
                 let past = event.map_or(&nothing, |event| &event.past);
-                if copies.len() == 1 {
+                if copies.len() == 1 && deferred.is_none() {
                     seen.surely.insert(*dot);
                 }
                 seen.at_most.join(past);
@@ -500,7 +519,8 @@ impl History {
         reader: Option<Read>,
     ) {
         let facts = self.keys.entry(key.clone()).or_default();
-        let strange = values.iter().filter(|value| !facts.by_value.contains_key(*value));
+        let is_written = |it| facts.by_value.contains_key(it) || facts.deferred.contains_key(it);
+        let strange = values.iter().filter(|&value| !is_written(value));
         let strange: Vec<Bytes> = strange.cloned().collect();
         for value in strange {
             let text = format!("{} was returned but never written", value.escape_ascii());
@@ -747,6 +767,13 @@ impl History {
         self.is_deleted(partition, facts, dot)
             || live.iter().any(knows)
             || self.went_with_retry(partition, facts, dot, live)
+    }
+}
+
+impl Write {
+    /// Whether it was made at a weak level, and no majority has acknowledged it.
+    fn is_of_minority(&self) -> bool {
+        self.is_weak && self.firm_since_us.is_none() && self.in_site_since_us == [None; SITES_MAX]
     }
 }
 

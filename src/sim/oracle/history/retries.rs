@@ -15,6 +15,8 @@ use crate::trace::excuses::{Cause, Reason};
 
 const ONCE: &str = "A1 a leader applies a request once";
 const SLOW_CLOCK: Reason = Reason::anomaly("a slow clock hid the age of a forgotten request id");
+const LATE_HANDOVER: Reason =
+    Reason::anomaly("a deferred write was handed over after its request id was forgotten");
 /// A node whose clock is this many milliseconds behind takes the ids of clients for misdated.
 const SLOW_MS: u64 = 1_000;
 
@@ -38,13 +40,18 @@ impl History {
     }
 
     /// Excuses the repetition of an event whose request id was forgotten, if the leader could not
-    /// tell the age of the id.
+    /// tell the age of the id. A deferred write is applied at any age, because it would be lost if
+    /// it had no earlier attempt.
     fn excuse_repetition(&mut self, mint: &Mint<'_>, earlier: Dot) -> bool {
         let at_us = self.events.get(&(mint.partition, earlier)).map_or(0, |event| event.at_us);
         let has_passed = at_us + Bound::RequestIdMs.get() * 1_000 <= self.now_us;
         let is_small = Bound::RequestIds.get() < Bound::RequestIds.real();
         let clock = self.slow_clock.filter(|cause| cause.until_us >= at_us);
-        (has_passed || is_small) && self.excuse(SLOW_CLOCK, mint.key, clock)
+        let deferral = mint.write.filter(|id| self.deferrals.contains_key(id));
+        let deferral = deferral.map(|_| Cause::new("a write at available", at_us..=self.now_us));
+        (has_passed || is_small)
+            && (self.excuse(LATE_HANDOVER, mint.key, deferral)
+                || self.excuse(SLOW_CLOCK, mint.key, clock))
     }
 
     /// Records that these writes form one request with this id.

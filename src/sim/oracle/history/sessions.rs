@@ -159,7 +159,7 @@ mod tests {
     fn a_value_that_only_a_writer_saw_deleted_may_be_its_sibling() {
         let (mut history, key, [old, _]) = history();
         let dots = [1, 2, 3].map(|seq| Dot { actor: Actor(seq), seq });
-        let seen = Seen { surely: [dots[1]].into(), at_most: dots.into() };
+        let seen = Seen { surely: [dots[1]].into(), at_most: dots.into(), ..Seen::default() };
         history.begin(WriteId(3), key.clone(), Claim::Seen(seen), false);
         let newest = Bytes::from("newest");
         history.minted(Mint {

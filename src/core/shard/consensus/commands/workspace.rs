@@ -75,6 +75,7 @@ pub(crate) struct Room {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct Workspace {
     pub(super) partition: PartitionId,
     /// For the policies and the merge rules of buckets.
@@ -114,6 +115,8 @@ pub(crate) struct Workspace {
     pub(crate) blind: Vec<Bytes>,
     /// Whether all writes of the current command are plain SETs, which a running flush spares.
     pub(crate) only_sets: bool,
+    /// Whether the level of the current command asks for renewals (`causality/renewal.rs`).
+    pub(crate) names_origins: bool,
     /// The round that values name (`causality/rounds.rs`).
     pub(crate) round: Option<RoundIds>,
     pub(crate) deletions: Deletions,
@@ -373,8 +376,11 @@ impl Workspace {
                 let (rid, path) = (old.fingerprint(), Bytes::new());
                 let mut entry = Entry { expiry_ms, rid, path, payload, ..old.clone() };
                 let is_ordered = self.meets_plain_writes(key);
-                if is_ordered
-                    && self.layout.as_deref().is_some_and(Layout::has_renewals)
+                let names_origin = |layout: &Layout| {
+                    is_ordered && layout.has_renewals()
+                        || self.names_origins && layout.has_plain_writes(key.bucket)
+                };
+                if self.layout.as_deref().is_some_and(names_origin)
                     && let Some(origin) = self.object(key).origin_for(old)
                 {
                     entry.set_origin(origin);

@@ -18,6 +18,7 @@ pub(crate) fn raise_write(view: &ShardView, request: &mut Request) {
     }
     if !view.has_evicting_buckets()
         || !request.op.is_write()
+        || request.op.deferral().is_some()
         || !request.op.bucket().is_some_and(|bucket| view.evicts(bucket))
     {
         return;

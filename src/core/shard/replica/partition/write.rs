@@ -148,7 +148,7 @@ impl Minted {
             && let Some(name) = own.name()
         {
             context.vector.raise(name, object.ctx.get(name));
-            context.attempts = Some(name);
+            context.attempts.push(name);
         }
         if let Seen::Context(sent) = &self.seen {
             let is_pending = |dot: &&Dot| {
@@ -196,15 +196,14 @@ impl Write {
             .map(|value| Actor::of_attempts(self.rid, value))
     }
 
-    /// Flags the marker of the retried request that the writer's token names, so that even an
-    /// attempt with a later timestamp goes. The token shows which of the two requests came first.
-    fn flag_seen_request(&self, ctx: &mut VersionVector, of_token: &VersionVector) {
-        if let Seen::Context(context) = &self.seen
-            && let Some(name) = context.attempts
-            && of_token.get(name) != 0
-            && self.name() != Some(name)
-        {
-            ctx.flag_retry_marker(name);
+    /// Flags the markers of the retried requests that the writer's token names, so that even an
+    /// attempt with a later timestamp goes. The token shows that those requests came first.
+    fn flag_seen_requests(&self, ctx: &mut VersionVector, of_token: &VersionVector) {
+        let Seen::Context(context) = &self.seen else { return };
+        for &name in &context.attempts {
+            if of_token.get(name) != 0 && self.name() != Some(name) {
+                ctx.flag_retry_marker(name);
+            }
         }
     }
 
@@ -344,7 +343,7 @@ impl Partition {
         self.retries.strip(write.key.token, &mut held.ctx);
         self.add_retry_marker(&mut held, &write, || write.name());
         let of_token = write.seen.take_retry_markers();
-        write.flag_seen_request(&mut held.ctx, &of_token);
+        write.flag_seen_requests(&mut held.ctx, &of_token);
         let dot = self.next_dot();
         let shown = held.live_winner(unix_ms);
         let existed = shown.is_some() || write.deletes_named_siblings();
@@ -358,7 +357,7 @@ impl Partition {
         // A value that is already expired leaves only its dot behind.
         let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
         let mut entry = value.map(register).filter(|entry| !entry.is_expired(unix_ms));
-        if let Some(entry) = entry.as_mut().filter(|_| !keeps_losers) {
+        if let Some(entry) = entry.as_mut().filter(|_| !write.keeps_losers) {
             entry.mark_as(overwrite);
         }
         entry.iter_mut().zip(write.origin).for_each(|(entry, origin)| entry.set_origin(origin));

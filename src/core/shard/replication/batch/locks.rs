@@ -282,8 +282,12 @@ impl BatchLocks {
                         }
                     };
                     let identity = given.map(|id| WriteIdentity::of_item(id, kind, &key, &value));
-                    let (keeps_losers, overwrite) =
-                        (cx.view.keeps_losers(&key), Overwrite::of_plain_write(&key));
+                    let keeps_losers = cx.view.keeps_losers(&key);
+                    let overwrite = if matches!(kind, BatchKind::Replay(_)) {
+                        Overwrite::None
+                    } else {
+                        Overwrite::of_plain_write(&key)
+                    };
                     let plain = Write::new(key, Some(value), expiry, hlc);
                     let write =
                         Write { seen, rid, identity, attempt, keeps_losers, overwrite, ..plain };

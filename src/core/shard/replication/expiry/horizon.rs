@@ -48,7 +48,7 @@ pub(crate) fn of(
     if may_be_extended || object.has_parts() {
         return await_writes(cx, partition, object, horizon);
     }
-    if !may_lack_losers(cx, partition, object) || object.dots().eq(cleared.iter().copied()) {
+    if !may_lack_versions(cx, partition, key, object) || object.dots().eq(cleared.iter().copied()) {
         return horizon;
     }
     if cx.may(Duty::StoreValues) {
@@ -104,14 +104,16 @@ fn await_writes(
     horizon
 }
 
-/// Whether a majority may hold a value that must expire with one of this object, and that has not
-/// arrived here.
-fn may_lack_losers(cx: &Context<'_>, partition: PartitionId, object: &Object) -> bool {
+/// Whether a majority may hold a version that has not arrived here, and that either must expire
+/// with a value of this object or renews it.
+fn may_lack_versions(cx: &Context<'_>, partition: PartitionId, key: &Key, object: &Object) -> bool {
     if planted(Bug::PurgeForgetsLoser) {
         return false;
     }
     // Each of two replicas is in every majority.
-    object.has_overwrite() && cx.view.holders(partition).len() > 2
+    let may_be_renewed = || cx.view.layout().is_some_and(|it| it.has_plain_writes(key.bucket));
+    (object.has_overwrite() || object.has_expiry() && may_be_renewed())
+        && cx.view.holders(partition).len() > 2
 }
 
 /// The events that every holder has, and up to which this replica has all of theirs.

@@ -1,10 +1,10 @@
-//! How a full replica learns that an expired value hides no loser that a majority has.
+//! How a full replica learns that an expired value has no loser or renewal on a majority.
 //!
 //! Other replicas wait until they have every write of a majority (`horizon.rs`). A full one cannot
 //! store those writes before it has purged, so it asks a majority about each key instead.
 
 use crate::api::deadline::Deadline;
-use crate::causality::{Dot, Object, VersionVector};
+use crate::causality::{Dot, Entry, Object, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::READ_TIMEOUT_MS;
 use crate::marks::sometimes;
@@ -46,11 +46,13 @@ impl LoserQuery {
         cx.wait(id, Some(Box::new(Self { partition, token, dots, seen, replicas })));
     }
 
-    /// Whether a replica has no version that is new here, or has already dropped those held here.
+    /// Whether a replica has no version that is new here, or has dropped those held here without
+    /// renewing them.
     fn allows_purge(&self, answer: &ReadAnswer) -> bool {
         let ReadAnswer::Object(theirs) = answer else { return false };
         theirs.dots().all(|dot| self.seen.covers(dot))
             || self.dots.iter().all(|&dot| theirs.supersedes(dot))
+                && !theirs.entries.iter().any(Entry::is_renewal)
     }
 
     fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {

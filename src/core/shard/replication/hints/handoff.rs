@@ -1,20 +1,22 @@
 //! Hint delivery: sends the hints stored for one replica to all reachable replicas of each key, a
 //! few keys at a time, under the anti-entropy rate limit. A hint is deleted once all have
-//! acknowledged it.
+//! acknowledged it. Deferred writes go to one replica each, as requests of this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use super::deferred::{ANY_REPLICA, DeferredWrites};
 use super::{DeliveryRate, Hint, Hints, RETRY_MS, parse};
-use crate::api::Cause;
+use crate::api::{Cause, Fault, Reply};
 use crate::causality::{NodeId, Object};
 use crate::cluster::ring::Stage;
-use crate::hash::{Key, Token};
+use crate::hash::{Key, PartitionId, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::calls::available::lacks_leader;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Reader, Responder};
-use crate::shard::protocol::{Message, Nack, Seq, bytes_of};
+use crate::shard::protocol::{CallId, Message, Nack, Seq, bytes_of};
 use crate::shard::replica::{Lookup, Partitions, Record};
 use crate::shard::replication::anti_entropy::MESSAGE_BYTES;
 use crate::time::Mono;
@@ -41,6 +43,8 @@ pub(crate) struct Handoff {
     refused: BTreeSet<(Key, NodeId)>,
     /// Replicas that accept nothing at the moment.
     closed: BTreeSet<NodeId>,
+    /// Partitions in which no replica leads writes at the moment.
+    leaderless: BTreeSet<PartitionId>,
     last_index: u16,
     /// There is nothing more to send.
     is_closing: bool,
@@ -106,7 +110,11 @@ impl Hints {
         let Some(entry) = self.targets.get_mut(&target) else { return };
         let stored_hint =
             entry.hints.get_mut(&sent.name).filter(|stored_hint| stored_hint.seq == sent.seq);
-        let (Some(stored_hint), Some(member)) = (stored_hint, member) else { return };
+        let Some(stored_hint) = stored_hint else { return };
+        if target == ANY_REPLICA {
+            return self.delete(cx, target, partition, &sent.name);
+        }
+        let Some(member) = member else { return };
         stored_hint.acked |= 1 << member;
         self.delete_if_delivered(cx, target, &sent.name);
     }
@@ -127,9 +135,12 @@ impl Hints {
         if planted(Bug::HintDeletedWhenSent) {
             is_delivered = true;
         }
-        if stored_hint.acked == 0 || !is_delivered {
-            return;
+        if stored_hint.acked != 0 && is_delivered {
+            self.delete(cx, target, partition, name);
         }
+    }
+
+    fn delete(&mut self, cx: &mut Context<'_>, target: NodeId, partition: PartitionId, name: &Key) {
         if let Some(entry) = self.targets.get_mut(&target) {
             entry.delivered += 1;
             entry.rate.count_one(cx.now.mono);
@@ -161,6 +172,9 @@ impl Operation for Handoff {
         match event {
             Event::Answer(by, Message::ReplicateAck { refusal, .. }) => {
                 self.on_ack(cx, hints, by, refusal)
+            }
+            Event::Answer(by, Message::ForwardReply { reply, .. }) => {
+                self.on_reply(cx, hints, by, &reply)
             }
             Event::Timer => self.on_timer(cx, hints),
             Event::ViewChange => {
@@ -213,6 +227,22 @@ impl Handoff {
             }
         }
         self.progress(cx, hints)
+    }
+
+    /// Handles the reply to a deferred write.
+    fn on_reply(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        hints: &mut Hints,
+        by: Responder,
+        reply: &Reply,
+    ) -> Next<Self> {
+        if let Some(sent) = self.sent.get(&by.request_index).filter(|_| lacks_leader(reply)) {
+            self.leaderless.extend(cx.view.place(&sent.name).map(|place| place.partition));
+        }
+        // A write to a bucket that has been deleted has nowhere to go.
+        let is_done = reply.has_written() || matches!(reply, Reply::Fault(Fault::NoBucket));
+        self.on_ack(cx, hints, by, (!is_done).then_some(Nack::Expired))
     }
 
     /// Resumes sending, or gives up on silent replicas.
@@ -295,39 +325,56 @@ impl Handoff {
         };
         let replica_set = layout.holders(partition).into_iter().enumerate();
         let members: Vec<NodeId> = replica_set.filter(lacks).map(|(_, node)| node).collect();
-        if members.is_empty() {
+        if members.is_empty() || self.leaderless.contains(&partition) {
+            if planted(Bug::DeferredWriteDropped) && self.target == ANY_REPLICA {
+                return hints.delete(cx, self.target, partition, &name);
+            }
             return hints.delete_if_delivered(cx, self.target, &name);
         }
         let (lookup, depends_on) = cx.loader.get(cx.table, &name, Reader::HintHandoff);
-        let hint = match lookup {
-            Lookup::Found(stored) => Hint::decode(&stored),
-            Lookup::Absent | Lookup::Unknown => None,
+        let stored = match lookup {
+            Lookup::Found(stored) => stored,
+            Lookup::Absent | Lookup::Unknown => Object::default(),
             Lookup::Cold => {
                 sometimes!("a hint had to be read from the disk to be handed off");
                 self.reading.insert(name);
                 return;
             }
         };
-        let Some(hint) = hint else {
+        if let Some(writes) = DeferredWrites::decode(&stored) {
+            let node = cx.view.me().expect("a shard that has hints knows its node");
+            for request in writes.into_requests(&key) {
+                let sent = Sent { name: name.clone(), seq: stored_hint.seq, node };
+                let call = self.open_call(cx, sent, request.op.bytes());
+                cx.request_as_client(call, request);
+            }
+            return;
+        }
+        let Some(hint) = Hint::decode(&stored) else {
             // The hint is corrupt, so this copy of the write is lost.
             sometimes!("a hint was lost to corruption");
             return hints.forget(self.target, &name);
         };
         let items = hint.items(&key);
         for (node, item) in members.iter().flat_map(|node| items.iter().map(move |i| (*node, i))) {
-            self.last_index = self.last_index.wrapping_add(1);
-            let request_index = usize::from(self.last_index);
-            cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes_of(item));
-            let call = cx.operations.call(self.id, request_index);
-            let message =
-                Message::merge(call, partition, WRITE_TIMEOUT_MS, vec![item.clone()], Cause::Hint);
             let sent = Sent { name: name.clone(), seq: stored_hint.seq, node };
             if planted(Bug::HintDeletedWhenSent) {
                 hints.on_delivered(cx, self.target, &sent);
             }
-            self.sent.insert(request_index, sent);
+            let call = self.open_call(cx, sent, bytes_of(item));
+            let message =
+                Message::merge(call, partition, WRITE_TIMEOUT_MS, vec![item.clone()], Cause::Hint);
             cx.send(depends_on, node, message);
         }
+    }
+
+    /// Registers a request of this size, and charges it to the rate limit.
+    fn open_call(&mut self, cx: &mut Context<'_>, sent: Sent, bytes: usize) -> CallId {
+        self.last_index = self.last_index.wrapping_add(1);
+        let request_index = usize::from(self.last_index);
+        cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
+        self.sent.insert(request_index, sent);
+        cx.operations.call(self.id, request_index)
     }
 
     /// Finishes the pass. Refused or timed-out hints are retried after a delay, and the rest when

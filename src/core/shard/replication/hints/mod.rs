@@ -16,8 +16,11 @@
 //! A hint names only the latest writes that it has replaced. Its context covers the earlier ones,
 //! and anti-entropy brings their dots and request ids from the leader.
 //!
+//! At `available`, a hint may also hold writes that no replica has led yet (`deferred.rs`).
+//!
 //! Source: `DeCandia` et al., "Dynamo", SOSP 2007, 4.6.
 
+mod deferred;
 mod handoff;
 mod recovery;
 
@@ -25,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::serve::REPLICATED_BYTES_MAX;
@@ -39,6 +43,7 @@ use crate::shard::protocol::{HINT_BUCKET, Message, Nack, ReplicaItem, Seq, Stamp
 use crate::shard::replica::charged::tree_bytes;
 use crate::shard::replica::{Condition, Partitions, Record, WriteIdentity};
 use crate::time::{Hlc, Mono};
+pub use deferred::{DeferredWrite, deferred};
 use recovery::Recovery;
 
 /// The limit on the total size of a node's hints, in bytes; [`HINT_BYTES_DEFAULT`] by default.
@@ -170,17 +175,7 @@ impl Hint {
 
     /// Decodes a stored hint; `None` if it is malformed or has a newer version.
     fn decode(stored: &Object) -> Option<Self> {
-        let [entry] = stored.entries.as_slice() else { return None };
-        postcard::from_bytes(&entry.payload).ok().filter(|hint: &Self| hint.version == VERSION)
-    }
-
-    /// Encodes the hint as an object with one value. Its actor belongs to no node, so no clock
-    /// changes.
-    fn encode(&self) -> Object {
-        let payload = postcard::to_stdvec(self).expect("a hint in memory can be encoded").into();
-        let dot = Dot { actor: Actor(0), seq: 1 };
-        let entries = vec![Entry::register(dot, Hlc(0), payload)];
-        Object { entries, ..Object::default() }
+        decode_record(stored).filter(|hint: &Self| hint.version == VERSION)
     }
 
     /// Merges in the hint of a later write to the same key.
@@ -228,6 +223,19 @@ impl Hint {
             stamps.into_iter().map(Some).map(item).collect()
         }
     }
+}
+
+/// Encodes a hint as an object with one value. Its actor belongs to no node, so no clock changes.
+fn encode_record(hint: &impl Serialize) -> Object {
+    let payload = postcard::to_stdvec(hint).expect("a hint in memory can be encoded").into();
+    let dot = Dot { actor: Actor(0), seq: 1 };
+    let entries = vec![Entry::register(dot, Hlc(0), payload)];
+    Object { entries, ..Object::default() }
+}
+
+fn decode_record<T: DeserializeOwned>(stored: &Object) -> Option<T> {
+    let [entry] = stored.entries.as_slice() else { return None };
+    postcard::from_bytes(&entry.payload).ok()
 }
 
 /// The storage key of a hint. It has the same token as the written key.
@@ -364,51 +372,64 @@ impl Hints {
         let Message::Hint { call, partition, left_ms, target, item } = message else {
             unreachable!("the caller matched a Hint")
         };
-        if let Err(why) = self.check_offer(cx, partition, target, &item.key) {
+        let offer = Self::check_offer(cx, partition, target, &item.key);
+        if let Err(why) = offer.and_then(|()| self.check_room(cx)) {
             return cx.ack(Seq(0), from, call, Some(why));
         }
-        let (token, name) = (item.key.token, name(target, &item.key));
-        let lookup = if cx.queues.parked.blocks(token) {
-            Fetch::Waiting
-        } else {
-            fetch(cx.table, cx.queues, &name).0
+        let name = name(target, &item.key);
+        let Some((stored, _)) = Self::load(cx, &name) else {
+            let message = Message::Hint { call, partition, left_ms, target, item };
+            return cx.park(name.token, Waiting::Peer { from, message });
         };
-        let earlier = match lookup {
-            Fetch::Found(stored) => Hint::decode(&stored),
-            Fetch::Corrupt => None,
-            Fetch::Waiting => {
-                let message = Message::Hint { call, partition, left_ms, target, item };
-                return cx.park(token, Waiting::Peer { from, message });
-            }
-        };
-        let later = Hint::of(*item);
+        let (earlier, later) = (Hint::decode(&stored), Hint::of(*item));
         sometimes!("a hint was merged with an earlier one of its key", earlier.is_some());
         let hint = match earlier {
             Some(earlier) => earlier.and(later),
             None => later,
         };
-        let object = hint.encode();
+        match self.store(cx, (target, name), partition, encode_record(&hint)) {
+            Ok(_) if planted(Bug::HintNotDurable) => cx.ack(Seq(0), from, call, None),
+            Ok(seq) => cx.ack(seq, from, call, None),
+            Err(why) => cx.ack(Seq(0), from, call, Some(why)),
+        }
+    }
+
+    /// The record of a hint, and the put that it depends on. A corrupt one counts as empty. `None`
+    /// if the caller must park its input.
+    fn load(cx: &mut Context<'_>, name: &Key) -> Option<(Object, Seq)> {
+        if cx.queues.parked.blocks(name.token) {
+            return None;
+        }
+        match fetch(cx.table, cx.queues, name) {
+            (Fetch::Found(stored), stored_at) => Some((stored, stored_at)),
+            (Fetch::Corrupt, _) => Some((Object::default(), Seq(0))),
+            (Fetch::Waiting, _) => None,
+        }
+    }
+
+    /// Puts the record of a hint, unless that exceeds the size limit, and schedules its delivery.
+    fn store(
+        &mut self,
+        cx: &mut Context<'_>,
+        (target, name): (NodeId, Key),
+        partition: PartitionId,
+        object: Object,
+    ) -> Result<Seq, Nack> {
         let bytes = cost(&name, &object);
         let before = self.stored_hint(target, &name).map_or(0, |stored_hint| stored_hint.bytes);
         if self.bytes - before + bytes > self.bytes_max {
             sometimes!("a hint was refused because there were too many");
-            return cx.ack(Seq(0), from, call, Some(Nack::HintsFull));
+            return Err(Nack::HintsFull);
         }
-        let seq = Partitions::store_hint(
-            cx.table,
-            Record::without_event(name.clone(), partition, object),
-        );
+        let record = Record::without_event(name.clone(), partition, object);
+        let seq = Partitions::store_hint(cx.table, record);
         self.record_hint(target, name, StoredHint { bytes, seq, acked: 0 });
         self.retry_by(target, cx.now.mono.plus_ms(FIRST_DELIVERY_MS));
-        if planted(Bug::HintNotDurable) {
-            return cx.ack(Seq(0), from, call, None);
-        }
-        cx.ack(seq, from, call, None);
+        Ok(seq)
     }
 
-    /// Whether a hint may be kept here.
+    /// Whether a leader's hint may be kept here.
     fn check_offer(
-        &self,
         cx: &Context<'_>,
         id: PartitionId,
         target: NodeId,
@@ -418,10 +439,16 @@ impl Hints {
         let partition = key.token.partition(layout.partitions);
         let replica_set = layout.holders(partition);
         let is_holder = |node: Option<NodeId>| node.is_some_and(|node| replica_set.contains(&node));
-        // A replica of the key stores writes as its own data, never as hints.
+        // A replica of the key stores a leader's writes as its own data.
         if partition != id || !is_holder(Some(target)) || is_holder(cx.view.me()) {
             return Err(Nack::NotOwner);
         }
+        Ok(())
+    }
+
+    /// Whether this node accepts hints at the moment.
+    fn check_room(&self, cx: &Context<'_>) -> Result<(), Nack> {
+        let layout = cx.view.layout().ok_or(Nack::NotOwner)?;
         if cx.view.me().is_some_and(|me| layout.is_leaving(me)) {
             return Err(Nack::Stopping);
         }
@@ -489,7 +516,7 @@ mod tests {
         let hint = Hint::of(item("v", 1, 8));
         let Stamp { id, at_ms, dot, fingerprint, existed, .. } = hint.stamps[0];
         let old = (1_u8, &hint.object, &hint.dots, vec![(id, at_ms, dot, fingerprint, existed)]);
-        let mut stored = hint.encode();
+        let mut stored = encode_record(&hint);
         stored.entries[0].payload = postcard::to_stdvec(&old).unwrap().into();
         assert_eq!(Hint::decode(&stored), Some(hint));
     }
@@ -498,7 +525,7 @@ mod tests {
     fn hints_of_one_key_merge_and_keep_their_request_ids() {
         let (older, newer) = (Hint::of(item("old", 1, 8)), Hint::of(item("new", 2, 9)));
         let both = older.and(newer.clone()).and(newer);
-        assert_eq!(Hint::decode(&both.encode()), Some(both.clone()));
+        assert_eq!(Hint::decode(&encode_record(&both)), Some(both.clone()));
         let items = both.items(&Key::plain("k"));
         let requests: Vec<u128> =
             items.iter().filter_map(|item| item.stamp).map(|stamp| stamp.id.0).collect();
@@ -514,7 +541,7 @@ mod tests {
         let mut old = Hint::of(item("v", 500, 500));
         old.stamps = (1..=500).filter_map(|seq| item("v", seq, seq.into()).stamp).collect();
         old.dots = old.stamps.iter().map(|stamp| stamp.dot).collect();
-        assert_eq!(Hint::decode(&old.encode()).as_ref(), Some(&old));
+        assert_eq!(Hint::decode(&encode_record(&old)).as_ref(), Some(&old));
         let new = old.and(Hint::of(item("v", 501, 501)));
         assert!(new.stamps.iter().map(|stamp| stamp.id.0).eq(470..=501));
         assert!(new.dots.iter().map(|dot| dot.seq).eq(470..=501));

@@ -3,6 +3,7 @@
 //! | write | inquiry |
 //! | --- | --- |
 //! | `EXPIRE`; a delete without a context | reads at its level, and other requests wait |
+//! | a deferred SET that is being handed over | none |
 //! | in a convergent bucket, without a context | reads at its level; at `sloppy` that may fail |
 //! | a SET at `strict` without a context | tentative if it can be; or else it reads a majority |
 //! | another SET that has a TTL, returns the old value or may be a repeat | tries that read |
@@ -56,6 +57,8 @@ impl Inquiry {
         } else if matches!(request.op, Op::Delete { .. }) {
             let reads = is_blind && read_quorum()?.size() > 1 && !planted(Bug::DeletedUnheard);
             if reads { Self::Exclusive } else { Self::None }
+        } else if matches!(context, WriteContext::Deferred(_)) {
+            Self::None
         } else if cx.view.is_convergent(key.bucket) {
             let (quorum, inquiry) = (read_quorum()?, Self::of_convergent(request));
             let reads = is_blind

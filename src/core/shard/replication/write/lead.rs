@@ -24,10 +24,10 @@ use super::{
 use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
 use crate::api::{
-    Attempt, Consistency, ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId,
-    WriteContext,
+    Attempt, Consistency, ConvergentWrite, Deferral, Expiry, Fault, Op, Rejection, Request,
+    RequestId, WriteContext,
 };
-use crate::causality::{Actor, Entry, Object, Overwrite};
+use crate::causality::{Actor, Entry, Object, Overwrite, has_expired};
 use crate::hash::Key;
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -220,8 +220,15 @@ fn admit(
     if cx.queues.parked.blocks(key.token) {
         return Ok(None);
     }
-    cx.requests.check_identity(key.token, identity)?;
-    let keeps_losers = matches!(context, WriteContext::Token(_)) || cx.view.keeps_losers(key);
+    let has_token = match context {
+        // It has been acknowledged, so it cannot be refused for its id.
+        WriteContext::Deferred(deferral) => deferral.token.is_some(),
+        WriteContext::Known | WriteContext::Token(_) => {
+            cx.requests.check_identity(key.token, identity)?;
+            *context != WriteContext::Known
+        }
+    };
+    let keeps_losers = has_token || cx.view.keeps_losers(key);
     if keeps_losers
         && seen == Seen::All
         && matches!(request.op, Op::Put { .. })
@@ -266,7 +273,8 @@ fn check_age(
     held: &Object,
     question: Consult,
 ) -> Result<Consult, Fault> {
-    let Some(identity) = write.identity else { return Ok(question) };
+    let identity = write.identity.filter(|_| request.op.deferral().is_none());
+    let Some(identity) = identity else { return Ok(question) };
     if let Op::Put { key, .. } = &request.op {
         outdated::check(cx, write.place.partition, key, held, identity.id, write.done)?;
     }
@@ -304,7 +312,7 @@ fn load(
     if let Some(found) = found {
         held = pre_read::merge_pre_read(cx, write.place.partition, key, is_deletion, held, found);
     }
-    if write.keeps_losers && write.done.is_none() {
+    if write.keeps_losers && write.done.is_none() && request.op.deferral().is_none() {
         let rid = request.request_id.map_or(0, RequestId::mark);
         write.seen.check_siblings(&held.object, rid, value)?;
     }
@@ -380,11 +388,25 @@ fn prepare(
     }
     let (rid, attempt) = (request_id.mark(), request.attempt);
     let plain = Write::new(key, value, expiry, hlc);
-    let write = Write { seen, rid, identity, attempt, done, keeps_losers, overwrite, ..plain };
+    let mut write = Write { seen, rid, identity, attempt, done, keeps_losers, overwrite, ..plain };
+    if let Some(deferral) = request.op.deferral() {
+        backdate(cx, &mut write, deferral);
+    }
     if marker_limit::needs_marker(request) {
         goal.consistency = marker_limit::demand(stored).unwrap_or(goal.consistency);
     }
     (goal, write)
+}
+
+/// Gives a deferred write the times at which it was accepted and at which it expires.
+#[cold]
+fn backdate(cx: &mut Context<'_>, write: &mut Write, &Deferral { hlc, expiry_ms, .. }: &Deferral) {
+    sometimes!("a replica led a deferred write");
+    cx.observe_timestamp(hlc);
+    write.hlc = hlc;
+    write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
+    // Once expired it is a delete, which must not reach beyond its context.
+    write.keeps_losers |= has_expired(expiry_ms, cx.now.unix_ms);
 }
 
 /// Applies the write and replies once its quorum has acknowledged it.
@@ -467,6 +489,11 @@ fn seen(
     match context {
         _ if planted(Bug::ContextIgnored) => Ok(Seen::All),
         WriteContext::Known => Ok(Seen::All),
+        // It has been acknowledged, so a token that turns out to be wrong only replaces nothing.
+        WriteContext::Deferred(deferral) => {
+            let known = deferral.token.as_ref().and_then(|token| decode(owned.id(), token).ok());
+            Ok(known.filter(|it| !owned.has_unminted_dots(&it.vector)).unwrap_or_default().into())
+        }
         WriteContext::Token(token) => {
             let known = decode(owned.id(), token)?;
             // Such a context would cover future writes, which would then be lost.

@@ -616,7 +616,7 @@ pub(crate) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
     }
 }
 
-fn decode(id: PartitionId, token: &[u8]) -> Result<CausalContext, Fault> {
+pub(super) fn decode(id: PartitionId, token: &[u8]) -> Result<CausalContext, Fault> {
     CausalContext::decode(id, token).map_err(|error| Fault::BadContext { text: error.to_string() })
 }
 

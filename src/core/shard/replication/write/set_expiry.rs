@@ -60,11 +60,12 @@ pub(super) fn set_expiry(
 }
 
 /// Whether a change between these expiry times names its origin. A purge of the origin then removes
-/// the renewed value too, so either that value must have expired by then, or the purge must wait
-/// for it.
+/// the renewed value too. So that value must have expired by then, or the purge must wait for it,
+/// or the level must accept its loss.
 fn names_origin(view: &ShardView, goal: &Goal, old_ms: u64, new_ms: u64) -> bool {
     let (demand, replicas) = (goal.consistency, &goal.place.replica_set);
     let expires_first = lasts_until_ms(new_ms) <= lasts_until_ms(old_ms);
     let is_awaited = || demand.is_by_site() || Quorum::new(view, demand, replicas).is_majority();
-    replicas.len() > 1 && expires_first || view.has_renewals() && is_awaited()
+    replicas.len() > 1 && (expires_first || demand.works_in_a_minority())
+        || view.has_renewals() && is_awaited()
 }

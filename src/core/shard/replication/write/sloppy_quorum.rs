@@ -3,9 +3,8 @@
 //!
 //! A replica is skipped if it refuses, is unreachable, or stays silent for longer than its load
 //! explains. The next node in `Layout::fallbacks` then durably stores a hint for it and delivers
-//! it later (`hints/`). The leader is always a replica, so a hint is never the only copy of an
-//! acknowledged write. If no replica is reachable, the write is refused. With several sites, a
-//! hint stays in the leader's site and is for a replica there.
+//! it later (`hints/`). The leader is always a replica, so if none is reachable, the write is
+//! refused. With several sites, a hint stays in the leader's site and is for a replica there.
 
 use std::collections::BTreeSet;
 

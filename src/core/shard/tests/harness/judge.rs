@@ -121,8 +121,8 @@ impl World {
 
     pub(crate) fn on_reply(&mut self, ticket: Ticket, reply: Reply) {
         let mut open = self.open.remove(&ticket).expect("a ticket is answered once");
+        let is_degraded = matches!(reply, Reply::Degraded(_));
         if open.request.level == Consistency::Available {
-            let is_degraded = matches!(reply, Reply::Degraded(_));
             open.request.level = if is_degraded { Consistency::One } else { Consistency::Sloppy };
         }
         if let (
@@ -131,14 +131,19 @@ impl World {
         ) = (&open.request.op, reply.unmarked())
         {
             let kept = usize::from(written.acks_fallback);
-            // A delete of an absent key may be only a read.
+            // A delete of an absent key may be only a read, and a deferred write has no dot yet.
             if written.dot.seq == 0 {
-                assert!(matches!(open.request.op, Op::Delete { .. }) && !written.existed);
+                let is_deferred = (written.acks_home, kept) == (0, 1) && is_degraded;
+                assert!(is_deferred || matches!(open.request.op, Op::Delete { .. }));
+                assert!(!written.existed);
             } else {
                 self.check_durable(key, &open.request, written.dot, kept);
             }
         }
         match (&open.request.op, reply.unmarked()) {
+            // The oracle has no model of deferred writes, so those tests check their own results.
+            (Op::Get { .. }, Reply::Read(read))
+                if is_degraded && read.siblings.iter().any(|entry| entry.dot.seq == 0) => {}
             (Op::Get { key }, Reply::Read(read)) => {
                 let (partition, replica_set) = self.place(key);
                 let whole = format!("{open:?} over {replica_set:?}{}", self.oracle.trace(key));

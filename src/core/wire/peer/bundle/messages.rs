@@ -53,10 +53,11 @@ pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
     out.put(&envelope.partition);
     match &envelope.body {
         Body::Submit { call, left_ms, avoid, job } => {
-            let Job { task, id, is_retry, previous, has_session, copies } = &**job;
+            let Job { task, id, is_retry, previous, has_session, names_origins, copies } = &**job;
             out.put(&SUBMIT).put(call).put(left_ms).put(avoid);
             put_task(task, out);
-            out.put(id).put(is_retry).put(previous).put(has_session).put(&u8::from(*copies));
+            out.put(id).put(is_retry).put(previous).put(has_session).put(names_origins);
+            out.put(&u8::from(*copies));
         }
         Body::Done { call, result: Done::Reply(reply) } if let Reply::Written(it) = &**reply => {
             out.put(&WRITTEN).put(call).put(it);
@@ -108,6 +109,7 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
                 is_retry: input.take(),
                 previous: input.take(),
                 has_session: input.take(),
+                names_origins: input.take(),
                 copies: input.take::<u8>().into(),
             });
             Envelope::boxed(partition, Body::Submit { call, left_ms, avoid, job })

@@ -290,10 +290,11 @@ impl<'a> Evaluation<'a> {
     fn begin_request(
         &mut self,
         env: &Env<'_, '_>,
-        Job { task, previous, .. }: &Job,
+        Job { task, previous, names_origins, .. }: &Job,
         intents: &Intents,
         blocked: &mut BlockedClients,
     ) {
+        self.workspace.names_origins = *names_origins;
         if let Some(ids) = &mut self.workspace.round {
             ids.begin_command(task.keys());
         }
