@@ -450,9 +450,9 @@ fn dev_restarts_a_node_without_a_majority_and_it_takes_every_write_at_available(
     let each =
         |line: &str| (0..20).map(|it| line.replace('#', &it.to_string())).collect::<Vec<_>>();
     let script = [
-        "kill 1,2,3,4,5\nrestart 1\n",
+        "kill 1\nkill 2\nkill 3\nkill 4\nkill 5\nrestart 1\n",
         &each("@1 set k# v# --level available\n@1 get k# --level available\n").concat(),
-        "restart 2,3,4,5\n",
+        "restart 2\nrestart 3\nrestart 4\nrestart 5\n",
     ];
     let output = cli_with_input(&["dev", "--port", "0"], script.concat().as_bytes());
     let text = printed(&output);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use peerage_client as client;
 use peerage_core::api::Mode;
+use peerage_core::cluster::RollbackStatus;
 use peerage_core::config::Config;
 use peerage_core::hash::{DEFAULT_BUCKET, Key};
 use peerage_core::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
@@ -516,13 +517,13 @@ impl Cluster {
         })
     }
 
-    /// Whether a node knows that too many replicas of the probe are not running to answer it.
+    /// Whether a node has started, but too few replicas of the probe run to answer it.
     fn lacks_probe_majority(&self, node: &Node) -> bool {
         let view = node.view();
         let Some(layout) = view.layout.as_deref() else { return false };
         let replicas = layout.replica_set(Key::plain(PROBE_KEY).token.partition(layout.partitions));
         let running = self.running().filter(|it| replicas.contains(&it.view().me));
-        2 * running.count() <= replicas.len()
+        view.recall != RollbackStatus::Asking && 2 * running.count() <= replicas.len()
     }
 
     /// The banner printed once the cluster is ready.

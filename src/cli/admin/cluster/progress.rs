@@ -183,6 +183,8 @@ impl RingState {
                 ));
             } else if conditions.iter().any(|it| it == "shard_stuck" || it == "data_outdated") {
                 lines.push(format!("waiting: {name} needs a restart"));
+            } else if conditions.iter().any(|it| it == "writes_deferred") {
+                lines.push(format!("waiting: {name} has writes to hand over"));
             }
         }
         // While the ring is not changing, all replica sets are equally large.

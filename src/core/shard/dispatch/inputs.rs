@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use super::disk_queue::{DiskQueue, Write};
 use super::observers::Observers;
-use crate::api::Request;
+use crate::api::{Request, Variation};
 use crate::causality::NodeId;
 use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::Token;
@@ -276,6 +276,11 @@ impl Features {
             return refuse_message(cx, from, &message, Nack::Expired);
         }
         match message {
+            Message::Forward { call, partition, request }
+                if request.variation == Some(Variation::Deferred) =>
+            {
+                self.hints.on_deferred(cx, (from, call), partition, request);
+            }
             Message::Forward { call, partition, request } => {
                 Self::on_forward(cx, from, call, partition, request);
             }

@@ -27,7 +27,7 @@ use crate::shard::replication::dedup::outcome::OutcomeOp;
 use crate::shard::replication::read::count::CountOp;
 use crate::shard::replication::write::pre_read::Asked;
 use crate::shard::replication::write::{Admission, lead};
-use crate::shard::replication::{ScanOp, batch, convergent, write};
+use crate::shard::replication::{Hints, ScanOp, batch, convergent, write};
 use crate::shard::view::conversion::check_request;
 use crate::shard::view::{Path, ShardView};
 
@@ -132,7 +132,7 @@ impl Features {
     ) -> Result<(), Fault> {
         match &request.op {
             _ if request.variation == Some(Variation::Deferred) => {
-                self.hints.serve_deferred(cx, ticket, request)
+                Hints::begin_deferred(cx, ticket, request)
             }
             Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } => {
                 write::begin(cx, ticket, request)

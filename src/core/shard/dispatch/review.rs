@@ -21,6 +21,7 @@ pub struct ShardStatus {
     pub(crate) conditions: Vec<Condition>,
     pub(crate) has_stalled_log: bool,
     pub(crate) has_overdue_lock: bool,
+    pub(crate) has_deferred_writes: bool,
     pub(crate) evictable_keys: u64,
     /// Whether any of the shard's replicas has ever stored a write.
     pub has_data: bool,
@@ -66,6 +67,7 @@ impl Shard {
                 .collect(),
             has_stalled_log: self.features.consensus.client.stalls.review(now.mono),
             has_overdue_lock: self.features.consensus.has_overdue_lock(&cx),
+            has_deferred_writes: self.features.hints.has_deferred_writes(),
             evictable_keys: evictable_keys(&cx),
             disk_wait: put_wait.or_else(|| cx.reads_stalled_since().map(|since| (since.0, since))),
         }

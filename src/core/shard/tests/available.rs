@@ -111,14 +111,17 @@ fn a_context_from_deferred_writes_replaces_them_before_and_after_their_handover(
 }
 
 #[test]
-fn a_deferred_write_expires_at_the_time_that_it_was_given() {
-    for is_handed_over_first in [true, false] {
+fn a_deferred_write_expires_at_the_time_that_it_was_given_and_takes_the_old_value_along() {
+    for (is_handed_over_first, is_blind) in
+        [(true, true), (true, false), (false, true), (false, false)]
+    {
         let mut world = split(OUTSIDER, Expiry::Never);
-        let write = put(&key(), "brief", WriteContext::Token(read(&mut world, 0).1));
+        let token = WriteContext::Token(read(&mut world, 0).1);
+        let write = put(&key(), "brief", if is_blind { WriteContext::Known } else { token });
         assert!(ask(&mut world, OUTSIDER, expiring(write, Expiry::After(12_000))).has_written());
         world.run_until(world.now.mono.plus_ms(5_000));
         if is_handed_over_first {
-            assert_eq!(healed(&mut world), ["brief"]);
+            assert_eq!(healed(&mut world)[0], "brief");
         } else {
             world.run_until(world.now.mono.plus_ms(8_000));
             assert!(matches!(ask(&mut world, OUTSIDER, get(&key())), Reply::Fault(_)));

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::api::{
     Attempt, BatchKind, Cause, Consistency, Deferral, Expiry, Fault, Holding, Item, OnlyIf, Op,
-    Reply, Request, RequestId, Scan, WriteContext, Written,
+    Reply, Request, RequestId, Scan, Variation, WriteContext, Written,
 };
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::cluster::{Ballot, ClusterId, Hello, Layout, Role, node_id};
@@ -197,7 +197,7 @@ impl Draw {
             attempt: self.attempt(),
             previous: self.flag(),
             is_timeout_chosen: false,
-            variation: None,
+            variation: self.flag().then_some(Variation::Deferred),
             collect: crate::api::Collect::No,
             context: true,
             session: self.maybe(|_| Box::default()),

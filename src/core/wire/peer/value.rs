@@ -21,8 +21,9 @@
 //! | read, answer | as below; then, if the reader uses a session, postcard |
 //! | ends | batch whose values expire at different times; list of key, value, 0 or expiry |
 //!
-//! A forwarded request leaves out what only its coordinator uses: `by_policy`, `variation`,
-//! `is_timeout_chosen`, `context` and the clock of a session. They arrive as in [`Request::new`].
+//! A forwarded request leaves out what only its coordinator uses: `by_policy`, `context`,
+//! `is_timeout_chosen`, the clock of a session, and any `variation` but `Deferred`. They arrive as
+//! in [`Request::new`].
 
 use bytes::{BufMut, BytesMut};
 
@@ -30,7 +31,7 @@ use super::reader::{Reader, put_bytes, put_length, put_list, put_varint};
 use super::{Header, kind, take_postcard};
 use crate::api::{
     Attempt, BatchKind, Broadcast, Cause, Command, Consistency, Expiry, Item, OnlyIf, Op, Reply,
-    Request, RequestId, WriteContext, Written,
+    Request, RequestId, Variation, WriteContext, Written,
 };
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -53,6 +54,7 @@ const REQUEST_PREVIOUS: u8 = 16;
 /// The client uses a session, which needs the dots that a batch writes.
 const REQUEST_SESSION: u8 = 32;
 const REQUEST_AGAIN: u8 = 64;
+const REQUEST_DEFERRED: u8 = 128;
 const OP_PUT: u8 = 0;
 const OP_DELETE: u8 = 1;
 const OP_BATCH: u8 = 2;
@@ -217,7 +219,8 @@ fn put_request(out: &mut BytesMut, request: &Request) {
             | flag(request.op.expiry() != Expiry::Never, REQUEST_EXPIRY)
             | flag(request.previous, REQUEST_PREVIOUS)
             | flag(request.session.is_some(), REQUEST_SESSION)
-            | flag(request.attempt == Attempt::Again, REQUEST_AGAIN),
+            | flag(request.attempt == Attempt::Again, REQUEST_AGAIN)
+            | flag(request.variation == Some(Variation::Deferred), REQUEST_DEFERRED),
     );
     out.put_u8(number_of_level(request.level));
     out.put_slice(request.r.as_slice());
@@ -275,11 +278,6 @@ fn put_request(out: &mut BytesMut, request: &Request) {
 
 fn take_request(reader: &mut Reader, left_ms: u32) -> Option<Request> {
     let flags = reader.u8()?;
-    let known =
-        REQUEST_R | REQUEST_W | REQUEST_ID | REQUEST_EXPIRY | REQUEST_PREVIOUS | REQUEST_SESSION;
-    if flags & !(known | REQUEST_AGAIN) != 0 {
-        return None;
-    }
     let level = level_of(reader.u8()?)?;
     let r = if flags & REQUEST_R == 0 { None } else { Some(reader.u8()?) };
     let w = if flags & REQUEST_W == 0 { None } else { Some(reader.u8()?) };
@@ -322,7 +320,8 @@ fn take_request(reader: &mut Reader, left_ms: u32) -> Option<Request> {
     // The session's clock matters only for reads, and only writes are forwarded.
     let session = (flags & REQUEST_SESSION != 0).then(Box::default);
     let attempt = if flags & REQUEST_AGAIN == 0 { Attempt::First } else { Attempt::Again };
-    let plain = Request::new(op);
+    let variation = (flags & REQUEST_DEFERRED != 0).then_some(Variation::Deferred);
+    let plain = Request { variation, ..Request::new(op) };
     Some(Request { level, r, w, left_ms, request_id, attempt, previous, session, ..plain })
 }
 

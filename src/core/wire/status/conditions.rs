@@ -18,6 +18,7 @@ pub enum Condition {
     ReloadFailed,
     Slow,
     DiskFilling,
+    WritesDeferred,
 }
 
 /// A set of conditions, one bit each.
@@ -26,7 +27,7 @@ pub struct Conditions(pub u16);
 
 impl Condition {
     /// The worst comes first.
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::ShardStuck,
         Self::DiskStalled,
         Self::DiskFull,
@@ -36,6 +37,7 @@ impl Condition {
         Self::DiskSlow,
         Self::LogStalled,
         Self::LockOverdue,
+        Self::WritesDeferred,
         Self::Slow,
         Self::DiskFilling,
         Self::ReloadFailed,
@@ -56,6 +58,7 @@ impl Condition {
             Self::ReloadFailed => "reload_failed",
             Self::Slow => "slow",
             Self::DiskFilling => "disk_filling",
+            Self::WritesDeferred => "writes_deferred",
         }
     }
 
@@ -74,6 +77,7 @@ impl Condition {
             Self::ReloadFailed => ("a reload has failed", "changed files do not fully apply"),
             Self::Slow => ("answers are slow", "requests are delayed"),
             Self::DiskFilling => ("the disk is nearly full", "new values may soon be refused"),
+            Self::WritesDeferred => ("writes await a replica", "their only copy is"),
         };
         format!("{cause} on {place}, so {effect} there")
     }
@@ -92,6 +96,7 @@ impl Condition {
                 "start or remove the nodes that cannot be reached"
             }
             Self::LogStalled => "check the disks of the replicas, and the links between them",
+            Self::WritesDeferred => "keep that node's data directory until it has handed them over",
             Self::LockOverdue => "bring back a majority of every partition",
             Self::ReloadFailed => {
                 "see that node's status or log, correct the file, and send SIGHUP"
@@ -114,6 +119,7 @@ impl Condition {
             Self::ReloadFailed => "every file is loaded again",
             Self::Slow => "answers are no longer slow",
             Self::DiskFilling => "the disk is no longer nearly full",
+            Self::WritesDeferred => "every deferred write has reached a replica",
         }
     }
 
@@ -130,7 +136,8 @@ impl Condition {
             | Self::LockOverdue
             | Self::ReloadFailed
             | Self::Slow
-            | Self::DiskFilling => None,
+            | Self::DiskFilling
+            | Self::WritesDeferred => None,
         }
     }
 
@@ -149,6 +156,7 @@ impl Condition {
             Self::ReloadFailed => 512,
             Self::Slow => 1_024,
             Self::DiskFilling => 2_048,
+            Self::WritesDeferred => 4_096,
         }
     }
 }
@@ -160,7 +168,8 @@ impl Conditions {
             |it: Condition| it.of_replicas().is_some_and(|it| status.conditions.contains(&it));
         let own = Self::default()
             .with(Condition::LogStalled, status.has_stalled_log)
-            .with(Condition::LockOverdue, status.has_overdue_lock);
+            .with(Condition::LockOverdue, status.has_overdue_lock)
+            .with(Condition::WritesDeferred, status.has_deferred_writes);
         Condition::ALL.into_iter().fold(own, |all, it| all.with(it, holds(it)))
     }
 

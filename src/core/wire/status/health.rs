@@ -104,10 +104,17 @@ impl Readiness {
     }
 
     /// Why no node should be stopped now, without names or addresses; `None` if one may be.
-    pub fn rollout_obstacle(self, view: &View, ring: Option<&Status>) -> Option<String> {
+    pub fn rollout_obstacle(
+        self,
+        view: &View,
+        gauges: &Gauges,
+        ring: Option<&Status>,
+    ) -> Option<String> {
+        let has_deferred = ailments(view, gauges).any(|(it, _)| it == Condition::WritesDeferred);
         let is_everyone_up = view.members.values().all(|member| member.reachable);
         let why = match ring.zip(view.layout.as_deref()) {
             Some(_) if !is_everyone_up => Some("a member is unreachable"),
+            Some(_) if has_deferred => Some("some writes have not reached a replica yet"),
             Some((ring, _)) if !ring.is_settled => {
                 Some("the ring is changing, or a member is catching up")
             }

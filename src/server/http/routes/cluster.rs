@@ -79,7 +79,7 @@ struct Member {
     health: String,
     /// What is wrong with it: `disk_full`, `disk_filling`, `out_of_memory`, `disk_stalled`,
     /// `disk_slow`, `slow`, `shard_stuck`, `clock_wrong`, `log_stalled`, `lock_overdue`,
-    /// `data_outdated` or `reload_failed`.
+    /// `writes_deferred`, `data_outdated` or `reload_failed`.
     conditions: Vec<String>,
     /// The usual round trip from the node that answers.
     latency_ms: Option<u64>,

@@ -83,7 +83,7 @@ pub(super) async fn rollout(State(app): State<Arc<App>>) -> Result<Json<Probe>, 
     let shared = &app.backend()?.shared;
     let view = shared.view.borrow().clone();
     let readiness = Readiness::of(&view, &shared.stats.gauges, ring.as_ref());
-    match readiness.rollout_obstacle(&view, ring.as_ref()) {
+    match readiness.rollout_obstacle(&view, &shared.stats.gauges, ring.as_ref()) {
         None => Ok(Json(Probe { status: "complete" })),
         Some(obstacle) => Err(Problem::refusal("unavailable", obstacle)),
     }

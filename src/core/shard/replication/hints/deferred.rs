@@ -5,7 +5,8 @@
 //! this node would stay in the clocks of a partition where nobody could retire it.
 //!
 //! A deferred write keeps its timestamp, its expiry time and its context. One without a context
-//! replaces only the deferred writes of this node, and becomes a sibling of every other value.
+//! replaces only the deferred writes of this node, and becomes a sibling of every other value. If it
+//! has a TTL, the older siblings expire with it as with any SET (`causality/overwrite.rs`).
 //!
 //! Until the write has a dot, tokens name it by its request (`causality/retry.rs`). The request id
 //! also lets the replicas recognise a repeated handover. Once they have forgotten the id they apply
@@ -15,7 +16,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Hints, decode_record, encode_record, name, parse};
-use crate::api::deadline::Deadline;
 use crate::api::shown::shown_at;
 use crate::api::{
     Attempt, Consistency, Deferral, Expiry, Fault, Op, Read, Reply, Request, RequestId,
@@ -25,8 +25,9 @@ use crate::causality::{Actor, CausalContext, Dot, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Waiting};
-use crate::shard::protocol::{Late, Nack, Origin, Ticket};
-use crate::shard::replica::{Record, Seen};
+use crate::shard::protocol::{CallId, Message, Nack, Origin, Seq, Ticket};
+use crate::shard::replica::{Condition, Record, Seen};
+use crate::shard::replication::write::forward::ForwardOp;
 use crate::shard::replication::write::{self, parts};
 use crate::time::Hlc;
 
@@ -151,29 +152,57 @@ pub fn deferred(record: &Record) -> Option<(Key, Vec<DeferredWrite>)> {
 }
 
 impl Hints {
-    /// Serves a GET or a SET that the replicas have refused.
-    pub(crate) fn serve_deferred(
-        &mut self,
+    /// Takes a GET or a SET that the replicas have refused to this node's shard for its partition,
+    /// which alone may store records there.
+    pub(crate) fn begin_deferred(
         cx: &mut Context<'_>,
         ticket: Ticket,
         request: Box<Request>,
     ) -> Result<(), Fault> {
-        let key = request.op.key().expect("only requests for one key are deferred");
-        let (partition, name) = (cx.view.place(key)?.partition, name(ANY_REPLICA, key));
+        let place = cx.view.place(key_of(&request))?;
+        let me = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
+        ForwardOp::begin(cx, Origin::Client(ticket), place, request, 1, vec![me]);
+        Ok(())
+    }
+
+    /// Serves such a request.
+    pub(crate) fn on_deferred(
+        &mut self,
+        cx: &mut Context<'_>,
+        (from, call): (NodeId, CallId),
+        partition: PartitionId,
+        request: Box<Request>,
+    ) {
+        let name = name(ANY_REPLICA, key_of(&request));
         let Some((stored, stored_at)) = Self::load(cx, &name) else {
-            cx.park(name.token, Waiting::Client { ticket, request });
-            return Ok(());
+            let message = Message::Forward { call, partition, request };
+            return cx.park(name.token, Waiting::Peer { from, message });
         };
         let empty = DeferredWrites { version: VERSION, writes: Vec::new() };
-        let mut held = DeferredWrites::decode(&stored).unwrap_or(empty);
-        let (origin, deadline) =
-            (Origin::Client(ticket), Deadline::after(cx.now.mono, request.left_ms));
-        if !request.op.is_write() {
+        let held = DeferredWrites::decode(&stored).unwrap_or(empty);
+        let served = if request.op.is_write() {
+            self.defer(cx, (name, partition), held, &request)
+        } else {
+            let read = held.read(cx, partition, key_of(&request));
+            sometimes!("a read was served from deferred writes", read.is_some());
             let unknown = || cx.view.unavailable_here("knows nothing of this key");
-            let read = held.read(cx, partition, key).ok_or_else(unknown)?;
-            sometimes!("a read was served from deferred writes");
-            cx.answer_by(origin, stored_at, Reply::Read(read), deadline, Late::TimedOut);
-            return Ok(());
+            read.map(|read| (stored_at, Reply::Read(read))).ok_or_else(unknown)
+        };
+        let (depends_on, reply) = served.unwrap_or_else(|fault| (Seq(0), Reply::Fault(fault)));
+        cx.answer(Origin::Peer { node: from, call }, depends_on, reply);
+    }
+
+    /// Stores a SET with the writes that are `held`. Returns its put and its reply.
+    fn defer(
+        &mut self,
+        cx: &mut Context<'_>,
+        (name, partition): (Key, PartitionId),
+        mut held: DeferredWrites,
+        request: &Request,
+    ) -> Result<(Seq, Reply), Fault> {
+        // A node that is starting may yet find that it is the copy of another one, and stop.
+        if cx.is(Condition::Starting) {
+            return Err(cx.refusal(Condition::Starting));
         }
         cx.check_clock(&request.op)?;
         let id = request.request_id.unwrap_or_else(|| cx.new_request_id());
@@ -192,15 +221,26 @@ impl Hints {
             siblings: u32::try_from(held.writes.len()).unwrap_or(u32::MAX),
             previous: None,
         };
-        cx.answer_by(origin, stored_at, Reply::Written(written), deadline, Late::Unknown(id));
-        Ok(())
+        Ok((stored_at, Reply::Written(written)))
+    }
+
+    pub(crate) fn has_deferred_writes(&self) -> bool {
+        self.targets.get(&ANY_REPLICA).is_some_and(|target| !target.hints.is_empty())
     }
 }
 
+fn key_of(request: &Request) -> &Key {
+    request.op.key().expect("only requests for one key are deferred")
+}
+
 fn refusal(cx: &Context<'_>, why: Nack) -> Fault {
-    if why == Nack::HintsFull {
-        cx.view.unavailable_here("can use no replica of this key, and has no room for more hints")
-    } else {
-        cx.view.fault_of(why)
+    if why != Nack::HintsFull {
+        return cx.view.fault_of(why);
     }
+    let detail = format!(
+        "{} can use no replica of this key, and its hints have reached hint_bytes_max or a quarter \
+         of its memory; nothing was applied; retry when a replica is available",
+        cx.view.own_name()
+    );
+    Fault::Unavailable { needed: 1, answered: 0, detail }
 }

@@ -27,7 +27,7 @@ use crate::api::{
     Attempt, Consistency, ConvergentWrite, Deferral, Expiry, Fault, Op, Rejection, Request,
     RequestId, WriteContext,
 };
-use crate::causality::{Actor, Entry, Object, Overwrite, has_expired};
+use crate::causality::{Actor, CausalContext, Entry, Object, Overwrite, has_expired};
 use crate::hash::Key;
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -390,7 +390,7 @@ fn prepare(
     let plain = Write::new(key, value, expiry, hlc);
     let mut write = Write { seen, rid, identity, attempt, done, keeps_losers, overwrite, ..plain };
     if let Some(deferral) = request.op.deferral() {
-        backdate(cx, &mut write, deferral);
+        backdate(cx, &mut write, deferral, stored);
     }
     if marker_limit::needs_marker(request) {
         goal.consistency = marker_limit::demand(stored).unwrap_or(goal.consistency);
@@ -400,13 +400,18 @@ fn prepare(
 
 /// Gives a deferred write the times at which it was accepted and at which it expires.
 #[cold]
-fn backdate(cx: &mut Context<'_>, write: &mut Write, &Deferral { hlc, expiry_ms, .. }: &Deferral) {
+fn backdate(cx: &mut Context<'_>, write: &mut Write, deferral: &Deferral, stored: &Object) {
+    let Deferral { hlc, expiry_ms, .. } = *deferral;
     sometimes!("a replica led a deferred write");
     cx.observe_timestamp(hlc);
     write.hlc = hlc;
     write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
-    // Once expired it is a delete, which must not reach beyond its context.
-    write.keeps_losers |= has_expired(expiry_ms, cx.now.unix_ms);
+    if has_expired(expiry_ms, cx.now.unix_ms) && !write.keeps_losers {
+        // It deletes the values that would have expired with it, and reaches no further.
+        let dots = stored.entries.iter().filter(|it| it.hlc < hlc).map(|it| it.dot).collect();
+        write.seen = Seen::Context(Box::new(CausalContext { dots, ..CausalContext::default() }));
+        write.keeps_losers = true;
+    }
 }
 
 /// Applies the write and replies once its quorum has acknowledged it.
