@@ -588,9 +588,13 @@ impl History {
                 || self.is_forfeit(partition, facts, *dot)
                 || self.went_with_retry(partition, facts, *dot, &shown)
         };
-        let must_be_seen = |write: &Write| {
-            write.is_owed_to(read) || write.due_since_us.is_some_and(|at_us| at_us < read.began_us)
-        };
+        // A degraded read that shows only deferred writes need not have reached the replica.
+        let is_of_replica = read.reach != Reach::default()
+            || values.is_empty()
+            || values.iter().any(|value| !facts.deferred.contains_key(value));
+        let is_due = |at_us| is_of_replica && at_us < read.began_us;
+        let must_be_seen =
+            |write: &Write| write.is_owed_to(read) || write.due_since_us.is_some_and(is_due);
         let writes = facts.writes.iter().filter_map(|id| Some((*id, self.writes.get(id)?)));
         let mut seen = writes.filter(|(_, write)| !write.dots.is_empty() && must_be_seen(write));
         let (id, write) = seen.rfind(|(_, write)| !write.dots.iter().any(is_known))?;
