@@ -56,8 +56,8 @@ pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
             let Job { task, id, is_retry, previous, has_session, names_origins, copies } = &**job;
             out.put(&SUBMIT).put(call).put(left_ms).put(avoid);
             put_task(task, out);
-            out.put(id).put(is_retry).put(previous).put(has_session).put(names_origins);
-            out.put(&u8::from(*copies));
+            let flags = u8::from(*has_session) | u8::from(*names_origins) << 1;
+            out.put(id).put(is_retry).put(previous).put(&flags).put(&u8::from(*copies));
         }
         Body::Done { call, result: Done::Reply(reply) } if let Reply::Written(it) = &**reply => {
             out.put(&WRITTEN).put(call).put(it);
@@ -103,15 +103,13 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
     Some(match kind {
         SUBMIT => {
             let (call, left_ms, avoid) = (input.take(), input.take(), input.take());
-            let job = Box::new(Job {
-                task: take_task(input)?,
-                id: input.take(),
-                is_retry: input.take(),
-                previous: input.take(),
-                has_session: input.take(),
-                names_origins: input.take(),
-                copies: input.take::<u8>().into(),
-            });
+            let task = take_task(input)?;
+            let (id, is_retry, previous) = (input.take(), input.take(), input.take());
+            let flags = Some(input.take::<u8>()).filter(|&flags| flags < 4)?;
+            let (has_session, names_origins) = (flags & 1 != 0, flags & 2 != 0);
+            let copies = input.take::<u8>().into();
+            let job = Job { task, id, is_retry, previous, has_session, names_origins, copies };
+            let job = Box::new(job);
             Envelope::boxed(partition, Body::Submit { call, left_ms, avoid, job })
         }
         WRITTEN => done(input.take(), Reply::Written(input.take())),
