@@ -119,6 +119,7 @@ fn a_deferred_write_expires_at_the_time_that_it_was_given_and_takes_the_old_valu
         let token = WriteContext::Token(read(&mut world, 0).1);
         let write = put(&key(), "brief", if is_blind { WriteContext::Known } else { token });
         assert!(ask(&mut world, OUTSIDER, expiring(write, Expiry::After(12_000))).has_written());
+        world.oracle.forget_acknowledged();
         world.run_until(world.now.mono.plus_ms(5_000));
         if is_handed_over_first {
             assert_eq!(healed(&mut world)[0], "brief");

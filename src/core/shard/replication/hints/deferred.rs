@@ -5,8 +5,8 @@
 //! this node would stay in the clocks of a partition where nobody could retire it.
 //!
 //! A deferred write keeps its timestamp, its expiry time and its context. One without a context
-//! replaces only the deferred writes of this node, and becomes a sibling of every other value. If it
-//! has a TTL, the older siblings expire with it as with any SET (`causality/overwrite.rs`).
+//! replaces only the deferred writes of this node, and becomes a sibling of every other value. If
+//! it has a TTL, the older siblings expire with it as with any SET (`causality/overwrite.rs`).
 //!
 //! Until the write has a dot, tokens name it by its request (`causality/retry.rs`). The request id
 //! also lets the replicas recognise a repeated handover. Once they have forgotten the id they apply

@@ -325,9 +325,11 @@ fn an_expire_at_one_that_sets_or_shortens_a_ttl_undoes_no_delete() {
 }
 
 #[test]
-fn an_extension_at_one_outlives_the_purge_of_the_old_value() {
-    for new in [Expiry::Never, HOUR] {
-        assert_eq!(holders_after_expire_at_one(Expiry::After(5_000), new, false), 3, "{new:?}");
+fn an_extension_at_one_gives_way_to_a_delete_and_to_an_expiry_on_the_majority() {
+    for new in [Expiry::Never, DAY] {
+        assert_eq!(holders_after_expire_at_one(HOUR, new, false), 3, "{new:?}");
+        assert_eq!(holders_after_expire_at_one(HOUR, new, true), 0, "{new:?}");
+        assert_eq!(holders_after_expire_at_one(Expiry::After(5_000), new, false), 0, "{new:?}");
     }
 }
 
