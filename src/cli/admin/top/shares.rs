@@ -56,7 +56,9 @@ pub(super) fn ranking(client: &mut Client, buckets: Vec<String>) -> Result<Ranki
             };
             for node in range.owners.iter().map(Some).chain([None]) {
                 let total = by_node.entry(node).or_default();
-                held.iter().for_each(|&sum| total.add(sum));
+                for &sum in held {
+                    total.add(sum);
+                }
             }
         }
         rows.extend(by_node.into_iter().map(|(node, Sum { keys, bytes })| {

@@ -178,7 +178,7 @@ impl Cluster {
             Set(_) => {}
             SetKeepingTtl => write.expiry = Expiry::Kept,
             Sibling(_) => {
-                (write.seen, write.keeps_losers) = (Seen::Upto(VersionVector::new()), true)
+                (write.seen, write.keeps_losers) = (Seen::Upto(VersionVector::new()), true);
             }
             Expire(_) => write.renew(&stored, stored.live_winner(now_ms)?, now_ms),
             Delete => write.value = None,
