@@ -9,8 +9,8 @@
 //! A purge looks like such a removal, so it waits for the writes of a majority, in every site
 //! (`expiry/horizon.rs`). It does not wait for every replica, or one dead node would keep all
 //! expired values in memory. So an extension that reaches no majority before the old expiry is
-//! lost. The levels `available`, `sloppy` and `one` accept that. At the others, an extension names
-//! its origin only if there are sites: without them, only a delete at those three can miss it.
+//! lost. The levels `available`, `sloppy` and `one` accept that. At stronger levels, an extension
+//! names its origin only if there are sites. Without sites, it meets every delete of a majority.
 
 use super::{Actor, Dot, Entry, Object};
 use crate::planted::{Bug, planted};

@@ -11,8 +11,8 @@
 //! scan, a count or a search does not begin with fewer than a majority.
 //!
 //! If no replica takes a SET, the coordinator defers it, and serves it to a GET that no replica
-//! answers (`replication/hints/deferred.rs`). That needs a cluster with nodes to spare, because in
-//! any other an OUTCOME can promise that a write will never be applied.
+//! answers (`replication/hints/deferred.rs`). That needs more nodes than replicas. Where every node
+//! is a replica, an OUTCOME can promise that a write will never be applied.
 //!
 //! Full replicas serve reads and miss writes. Where they are a majority, a read asks all replicas.
 //!
@@ -20,8 +20,8 @@
 //! So may any write that needs a replica which has lost its locks. While a replica is missing, a
 //! write therefore first reads its key to find out whether the others are a working majority.
 //!
-//! Without a majority a write asks for no hints, because a long outage uses up the room for them.
-//! Anti-entropy delivers it.
+//! A write that a minority of replicas has stored asks for no hints, because a long outage uses up
+//! the room for them. Anti-entropy delivers it.
 
 use std::collections::{BTreeMap, VecDeque};
 
