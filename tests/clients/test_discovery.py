@@ -80,9 +80,12 @@ class Sentinel(Discovery):
 
     def test_a_hung_master_is_announced_and_all_nodes_agree_on_the_next(self):
         cluster, names = self.dev(5)
+        # The first election may move the master too, so it comes first, and no event is missed.
+        listeners = {port: self.open(port).subscribe("PSUBSCRIBE", *NODE_REDIS) for port in names}
+        wait_for("a leader", lambda: is_served(min(names), "INCR", "n"))
         old = agreed_master(names)
         others = [port for port in names if port != old]
-        listener = self.open(others[0]).subscribe("PSUBSCRIBE", *NODE_REDIS)
+        listener = listeners[others[0]]
         cluster.pause(names[old])
         # A node may name the next master before it has lost the old one, and then omits +sdown.
         heard = []

@@ -4,7 +4,7 @@ import contextlib
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import wait_for, wait_healthy
+from harness import ErrorReply, wait_for, wait_healthy
 from harness.case import Case
 
 MEGABYTE = "x" * 1_000_000
@@ -22,6 +22,17 @@ def hear(subscriber, count):
         while len(numbers) < count:
             numbers.append(int(subscriber.receive()[2][:10]))
     return numbers
+
+
+def publish(connection, number):
+    """Whether the delivery was confirmed. It is not if a hung node was to order the message."""
+    try:
+        connection.call("PUBLISH", "news", number)
+    except ErrorReply as error:
+        if not str(error).startswith("UNKNOWN"):
+            raise
+        return False
+    return True
 
 
 @contextlib.contextmanager
@@ -113,10 +124,13 @@ class Backpressure(Case):
         with paused(hung):
             for number in range(50):
                 writer.call("SET", key=f"page:{number}", value=MEGABYTE)
-            self.connect(source).call("PUBLISH", "news", 0)
+            is_confirmed = publish(self.connect(source), 0)
         wait_healthy(source)
-        self.connect(source).call("PUBLISH", "news", 1)
-        self.assertIn(hear(subscriber, 2), ([], [0], [0, 1]))
+        wait_for("a confirmed message", lambda: publish(self.connect(source), 1))
+        # A message whose outcome was unknown may be missing.
+        expected = [0, 1] if is_confirmed else [1]
+        heard = hear(subscriber, len(expected))
+        self.assertIn(heard, ([], [0], expected))
 
     def test_the_death_of_a_publishing_node_disconnects_the_subscribers(self):
         first, second, third = self.start(3, "--shards", 2)
