@@ -216,7 +216,7 @@ pub fn fill_from_siblings(mut stored: Object) -> Object {
     stored
 }
 
-/// Removes the context entries that the partition clock covers. Call this only on a Ready replica.
+/// Removes the context entries that `clock` covers. Only a Ready replica's clock restores them.
 #[must_use]
 pub fn strip(mut object: Object, clock: &PartitionClock) -> Object {
     object.ctx.retain(|actor, seq| seq > clock.base_of(actor));

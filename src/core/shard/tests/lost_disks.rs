@@ -88,27 +88,30 @@ fn a_rebuild_leaves_every_replica_with_the_last_quorum_write() {
 
 /// Every node that a cluster has replaced adds to its clocks, and must not add to every copied key.
 #[test]
-fn a_rebuilt_replica_stores_no_long_context_with_a_small_value() {
-    let (small, large) = (Key::plain("small"), Key::plain("large"));
+fn a_rebuilt_replica_stores_no_clock_with_its_keys() {
+    let (changed, copied) = (Key::plain("changed"), Key::plain("copied"));
     let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
     let mut world = World::new(7, 22, 1, 3, 1, faults);
+    let mut backup = None;
     for (number, newcomer) in (2..22).enumerate() {
         Arc::make_mut(&mut world.layout).table[0][2] = node_id(newcomer);
         (0..22).for_each(|node| world.crash(node));
         world.heal();
-        let request = put(&small, format!("{number}"), WriteContext::Known);
+        let request = put(&changed, format!("{number}"), WriteContext::Known);
         assert!(world.call(newcomer, request).has_written());
         world.run();
+        backup.get_or_insert(world.table(0, &changed).log_len());
     }
-    assert!(world.call(1, put(&large, vec![b'v'; 2_000], WriteContext::Known)).has_written());
+    assert!(world.call(1, put(&copied, vec![b'v'; 2_000], WriteContext::Known)).has_written());
     world.heal();
-    world.table(0, &small).keep_oldest(0);
+    world.table(0, &changed).keep_oldest(backup.unwrap());
     world.restart_rebuilding(0);
     world.heal();
     world.run_until(world.now.mono.plus_ms(10_000));
-    let [small, large] = [small, large].map(|key| world.table(0, &key).holds(&key));
-    assert_eq!((&small.entries[0].payload[..], small.ctx.len()), (&b"19"[..], 0));
-    assert!(large.ctx.len() >= 20, "a large value is not worth a second write");
+    let [changed, copied] = [changed, copied].map(|key| world.table(0, &key).holds(&key));
+    // A key that had to be merged is stored with the whole clock first, and rewritten later.
+    assert_eq!((&changed.entries[0].payload[..], changed.ctx.len()), (&b"19"[..], 0));
+    assert_eq!(copied.ctx, copied.cover());
 }
 
 /// The rebuild waits for the repair, and the lost vote for the rebuild (seed 3182690898).

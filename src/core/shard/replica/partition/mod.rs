@@ -637,8 +637,8 @@ impl Partition {
     }
 }
 
-/// Whether a value is worth rewriting without its context. A rebuild stores each key with the whole
-/// clock, which has an entry for every node that has ever written to the partition.
+/// Whether a value is worth rewriting without its context. A key that a rebuild has to merge is
+/// stored with the whole clock, which has an entry for every node that has ever written here.
 fn has_long_context(key: &Key, object: &Object) -> bool {
     // An entry takes ten bytes or more, so the context then adds a quarter to the value.
     const VALUE_BYTES_PER_ENTRY: usize = 40;

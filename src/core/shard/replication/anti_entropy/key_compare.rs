@@ -24,7 +24,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
-use super::listing::{List, lost_removals, with_unnamed_keys};
+use super::listing::{List, lost_removals, shorten, with_unnamed_keys};
 use super::push::{KEYS_MAX, MESSAGE_BYTES};
 use super::{AntiEntropy, FinishedComparison};
 use crate::api::convergent::chunks::{CHUNK_BUCKET, chunk_owner};
@@ -363,7 +363,7 @@ impl KeyCompareOp {
     /// about them as any other replica. A rebuild takes only absent keys in this way. The remaining
     /// keys are read one by one.
     fn copy_listed(&mut self, cx: &mut Context<'_>) {
-        let range_end = self.range_end();
+        let (range_end, settled) = (self.range_end(), self.settled_events(cx));
         let Some(owned) = cx.partitions.owned_mut(self.partition) else { return };
         let mut clock = self.known.bases();
         clock.join(&owned.clock().bases());
@@ -392,7 +392,7 @@ impl KeyCompareOp {
                 && let Some(object) = source.get_mut(&key).filter(is_best)
             {
                 comparison.expect_copy(&key);
-                items.push(ReplicaItem::of_state(key, mem::take(object)));
+                items.push(ReplicaItem::of_state(key, shorten(mem::take(object), &settled)));
             } else {
                 self.left.push_back(key);
             }
@@ -413,6 +413,17 @@ impl KeyCompareOp {
             let merge = Message::merge(call, self.partition, TIMEOUT_MS, items, Cause::Comparison);
             cx.send_local(Seq(0), merge);
         }
+    }
+
+    /// In a copy of the partition, the events that every other replica has and that this one will
+    /// adopt. There are none unless all have listed the range.
+    fn settled_events(&self, cx: &Context<'_>) -> PartitionClock {
+        let hears = |node: &NodeId| self.replicas.contains(node);
+        if !self.may_be_bulk || !cx.view.replicas(self.partition).iter().all(hears) {
+            return PartitionClock::new();
+        }
+        let lists = self.lists.iter().flatten().skip(1);
+        lists.fold(self.known.clone(), |common, list| common.common(&list.known))
     }
 
     fn give_up(self, cx: &mut Context<'_>, anti_entropy: &mut AntiEntropy) -> Next<Self> {

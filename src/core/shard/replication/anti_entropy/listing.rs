@@ -1,6 +1,6 @@
 //! What the listings of a key comparison (`key_compare.rs`) show about the replicas' differences.
 
-use crate::causality::{Dot, Object, PartitionClock, VersionVector};
+use crate::causality::{Dot, Object, PartitionClock, VersionVector, fill_from_siblings, strip};
 use crate::hash::{Key, Token};
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::listing::{AbridgedKey, Listing};
@@ -87,6 +87,18 @@ impl List {
             || here.dots().any(is_gone)
             || beyond.iter().any(is_news)
     }
+}
+
+/// Leaves the `settled` events out of the context of a copied object, if its versions are among
+/// them. Otherwise each key would be stored with an entry for every node that has ever written.
+///
+/// The copy cannot refuse a version that those events replaced until it has adopted their clock.
+/// But every replica has replaced that version too, so any comparison that ends the copy drops it.
+pub(super) fn shorten(object: Object, settled: &PartitionClock) -> Object {
+    if object.entries.is_empty() || !object.dots().all(|dot| settled.contains(dot)) {
+        return object;
+    }
+    fill_from_siblings(strip(object, settled))
 }
 
 /// The indexes of the lists that abridge a key before `end` whose name no list gives.
