@@ -6,6 +6,7 @@
 //!
 //! The folders are layers, and each imports only from those before it: `protocol`, `view`,
 //! `replica`, `calls`, `replication`, `consensus`, `features` and `dispatch`.
+//! `PROTOCOLS.md` describes the protocols that span them.
 //!
 //! A handler reads everything that it needs before it changes anything. If a record is cold or a
 //! batch has locked a key, the input is parked unchanged and later reruns from the start.

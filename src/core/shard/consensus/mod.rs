@@ -1,9 +1,8 @@
 //! A Paxos log per partition, for conditional writes and for primary-secondary mode.
 //!
-//! The replicas of a partition decide a sequence of entries. An entry is a batch of writes whose
-//! dots belong to a reserved actor and are numbered consecutively. Only decided entries enter the
-//! store, through the ordinary merge. So anti-entropy is both the catch-up and the snapshot
-//! transfer.
+//! `shard/PROTOCOLS.md`, part 2, describes the protocol and how it is ordered with plain writes.
+//! `tests/exhaustive/` checks that order. A Redis command such as HSET arrives as a transaction of
+//! one command, whose handler (`redis/eval/`) the leader runs in `leader/round/evaluation.rs`.
 //!
 //! | where | what |
 //! | --- | --- |
@@ -30,45 +29,14 @@
 //! one turn share an entry. Source: Lamport, "Paxos Made Simple", 2001; the pre-vote is from
 //! Ongaro, "Consensus: Bridging Theory and Practice", 2014.
 //!
-//! # One entry
-//!
-//! 1. A request goes to the replica that led the partition last. If that one cannot be reached, the
-//!    next replica collects promises, catches up to the last entry and proposes it again.
-//! 2. The leader takes all waiting requests and reads their keys from a majority, whose answers
-//!    also confirm its ballot. Within one site it asks the fastest majority, and the others after
-//!    50 ms.
-//! 3. It runs the commands in order, in memory. If a command saw a value that is not on a majority,
-//!    the entry writes that value back.
-//! 4. A replica accepts the entry once it has applied all earlier ones, and syncs its vote at every
-//!    durability level.
-//! 5. When a majority has accepted, the entry is decided and the leader replies.
-//!
-//! That is two round trips and one sync for all requests of an entry. A primary skips the read, and
-//! with three replicas the leader usually has it checked together with the vote.
-//!
-//! # One order per key
-//!
-//! Plain writes bypass the log. In a bucket with the view `winner`, seven rules order them with
-//! the log's writes:
-//!
-//! 1. Whatever depends on the old value uses the log.
-//! 2. The leader checks its copy against a majority, so it sees every plain write that was
-//!    acknowledged before those that it acts on.
-//! 3. A value from the log inherits the timestamp of the version that it replaces, raised to a
-//!    minute ago on the slowest clock if it is older. So a plain write that the log missed wins,
-//!    unless it had already lost to that version. The loser stays hidden when the winner expires.
-//! 4. A replica or coordinator that has not learned an entry's fate asks after `LOG_QUIET_MS`, and
-//!    a replica also after a restart.
-//! 5. A plain write at `strict` is timestamped above what a majority holds, so a later one wins
-//!    through any node (`replication/write/tentative.rs`). Weaker levels trust the fastest clock.
-//! 6. A delete that bypasses the log also removes the values of the rounds that are under way
-//!    (`causality/rounds.rs`).
-//! 7. A plain write that a delete has missed is acknowledged only after it (`leader/guard.rs`).
-//!
-//! `tests/exhaustive/` checks these rules.
+//! All requests of an entry share two round trips and one sync, or one round trip if the leader can
+//! skip its majority read. Within one site that read asks the fastest majority, and the others
+//! after 50 ms. Its answers also confirm the ballot. The messages of all logs for one peer leave as
+//! one bundle (`wire/peer/bundle/`), and take one step at each receiving shard.
 //!
 //! The leader judges expiry by cluster time. An entry deletes the expired values that its commands
-//! have seen, so no later leader shows them.
+//! have seen, so no later leader shows them. A plain write that has lost to a value from the log
+//! stays hidden when that value expires.
 
 mod absent;
 mod basis;

@@ -1,26 +1,18 @@
 //! The side of a partition in transactions across partitions: two-phase commit over the logs.
 //!
-//! A coordinator sends the steps of `protocol/steps.rs`, and `steps.rs` runs them at the leader:
-//!
-//! 1. *Read* reserves the keys (`reservations.rs`), and returns them with a permit.
-//! 2. *Prepare* checks their versions, and stores an intent in the ledger (`protocol/ledger.rs`).
-//!    Its keys are then locked: other requests to the log wait, and so do plain ones at a quorum.
-//! 3. *Commit* stores the decision, the result and the home's own writes in one entry.
-//! 4. *Resolve* applies or drops an intent. When all are applied, the home forgets the decision.
-//!
-//! If the coordinator goes silent or is gone (`owners.rs`), a replica asks the home and resolves
-//! (`finisher.rs`). Only a read ever waits, and only for intents and older reservations, so there
-//! is no deadlock.
+//! `shard/PROTOCOLS.md`, part 2, describes the protocol. A coordinator sends the steps of
+//! `protocol/steps.rs`, and `steps.rs` runs them at the leader. A read reserves its keys
+//! (`reservations.rs`), and waits only for intents and older reservations. Intents and decisions
+//! are stored in the ledger (`protocol/ledger.rs`). Other requests to the log wait for a locked
+//! key. `finisher.rs` takes over from a coordinator that is silent or gone (`owners.rs`).
 //!
 //! A flush is a transaction without keys, whose intents stay after the commit (`flushing.rs`).
 //!
-//! # Aborts leave no record
+//! # Permits
 //!
-//! A prepare or a commit needs the permit of its attempt, which exists only in the memory of the
-//! leader that gave it out, and within one ballot. So the home aborts by dropping the permit and
-//! confirming its ballot, and no late copy of a step can take effect after its attempt has ended.
-//! Source: presumed abort, in Mohan et al., "Transaction Management in the R* Distributed Database
-//! Management System", 1986.
+//! A prepare or a commit needs the permit of its attempt, so no late copy of a step can take effect
+//! after that attempt has ended, and an abort needs no record. Source: presumed abort, in Mohan et
+//! al., "Transaction Management in the R* Distributed Database Management System", 1986.
 //!
 //! A first attempt skips the read where it only overwrites keys, except at its home. Its prepare
 //! then gets a permit when it first runs, unless the coordinator has sent it twice. So the attempt

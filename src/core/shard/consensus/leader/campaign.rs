@@ -1,7 +1,6 @@
 //! How a replica becomes the leader: Paxos phase 1, and the recovery of the last entry.
 //!
-//! The candidate collects promises, takes the vote with the highest (ballot, index), catches up to
-//! the entry before it, and proposes that entry again. It never continues from its own clock: an
+//! `shard/PROTOCOLS.md`, part 2, has the steps. A candidate never continues from its own clock: an
 //! entry may have reached it in parts, and a decided one may not have reached it at all.
 //!
 //! Where the end of the log cannot be recovered, because it is empty or most replicas have lost

@@ -1,13 +1,11 @@
-//! A write in one round trip, with three replicas.
+//! Offers: a logged write in one round trip, with three replicas (`shard/PROTOCOLS.md`, part 2).
 //!
-//! The leader evaluates on its own copy, and *offers* the entry with the versions that it has read
-//! (`basis.rs`). It votes only after another replica has, so no later leader can recover an entry
-//! that nobody has checked. Its own vote is stored together with the values. It decides the entry,
-//! unless the third replica's vote comes first (`proposer/own_vote.rs`).
+//! `basis.rs` has the versions that an offer carries. The leader's vote is stored together with the
+//! values. It decides the entry, unless the third replica's vote comes first
+//! (`proposer/own_vote.rs`).
 //!
-//! If a replica disagrees first, the leader withdraws the entry. The third replica may have voted
-//! for it, so an empty entry at the next position outranks it. Once the empty entry is decided, the
-//! requests run again with a majority read.
+//! Withdrawing an offer takes an empty entry at the next position, because the third replica may
+//! have voted for the offer.
 //!
 //! After a disagreement, all requests of the partition read a majority for 200 ms. A leader also
 //! reads first during a ring change or a backup, when a replica is short of space or must catch up

@@ -1,9 +1,8 @@
-//! Failover in primary-secondary mode: when a secondary stands for election.
+//! Failover in primary-secondary mode: when a secondary stands for election (`shard/PROTOCOLS.md`,
+//! part 2).
 //!
-//! A secondary that has not heard from the primary first polls the others (a pre-vote). They
-//! support it only if they miss the primary too and are not further ahead, so a node that returns
-//! from a partition or a restart does not disturb a working primary. Timing decides only who leads
-//! and when; safety rests on the ballots.
+//! The pre-vote keeps a node that returns from a network partition or a restart from disturbing a
+//! working primary.
 
 use std::collections::BTreeSet;
 

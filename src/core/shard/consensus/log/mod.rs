@@ -1,8 +1,7 @@
 //! The log of one partition at one replica: it hands each message to the acceptor, the follower or
 //! the leader, and decides when this replica tries to lead.
 //!
-//! In masterless mode the replica that is sent a request leads, unless it knows of another leader
-//! that can be reached. In primary-secondary mode only an election makes a leader.
+//! `shard/PROTOCOLS.md`, part 2, describes takeovers and elections.
 
 pub(super) mod acceptor;
 pub(super) mod election;

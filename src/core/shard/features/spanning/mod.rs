@@ -1,12 +1,7 @@
 //! The coordinator of transactions whose keys lie in several partitions.
 //!
 //! It fetches the keys from their leaders, runs the commands on that copy, and commits the effects
-//! in two phases. `consensus/intents/` has the leaders' side.
-//!
-//! Each partition checks the versions that were read, and stores its share of the effects as an
-//! *intent*, which holds back quorum reads and acknowledgements of its keys. The partition of the
-//! first key is the transaction's *home*. The home's log stores the decision, so any leader can
-//! finish the transaction if the coordinator dies.
+//! in two phases (`shard/PROTOCOLS.md`, part 2). `consensus/intents/` has the leaders' side.
 //!
 //! | where | what |
 //! | --- | --- |

@@ -1,5 +1,4 @@
-//! Quorum reads: a GET queries enough replicas, merges their objects if they differ, and sends the
-//! result to the stale ones (read repair).
+//! Quorum reads with read repair (`shard/PROTOCOLS.md`, part 1).
 //!
 //! The first replica answers in full; the others may send a digest of a large value. Only answers
 //! from Ready replicas count, so a replica that lost data can never make a key look absent. A slow

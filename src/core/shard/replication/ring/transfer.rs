@@ -1,14 +1,11 @@
-//! Copies a partition to a new owner, or back to a replica that lost it.
+//! Copies a partition to a new owner, or back to a replica that lost it (`shard/PROTOCOLS.md`,
+//! part 3). This file chooses the sources, and fetches their request ids and refusal records.
 //!
-//! The keys, batch logs among them, come by a key comparison with every old owner that can be
-//! reached, and at least enough of them to meet every majority. The requests carry the ring epoch,
-//! so each source has passed the fence before it answers: a write that it accepts later is counted
-//! against both replica sets. Then the sources' request ids and refusal records follow. Last, a
-//! node-local record marks the partition as received, so that a restart does not copy it again.
+//! The keys, batch logs among them, come by a key comparison (`anti_entropy/key_compare.rs`), whose
+//! requests pass the fence (`fence.rs`). Last, a node-local record marks a new owner's partition as
+//! received, so that a restart does not copy it again.
 //!
-//! A new owner stores and acknowledges writes from the start, and answers no read. One source sends
-//! values, a range at a time, and the others list only their versions. A shard copies up to eight
-//! partitions at once, within `sync_bytes_per_s`.
+//! A shard copies up to eight partitions at once, within `sync_bytes_per_s`.
 
 use std::collections::BTreeMap;
 

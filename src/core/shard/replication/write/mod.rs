@@ -1,12 +1,11 @@
-//! The write path for PUT and DELETE. One Ready replica, the write's *leader*, mints the dot and
-//! replicates the write; it is acknowledged when a quorum has it on stable storage. A leader acts
-//! for a single write and is not an elected primary.
+//! The plain write path for PUT and DELETE (`shard/PROTOCOLS.md`, part 1).
 //!
-//! `lead.rs` has the leader's phases, and `inquiry.rs` decides what it asks the other replicas.
+//! One Ready replica, the write's *leader*, mints the dot and replicates the write. A leader acts
+//! for a single write and is not an elected primary. Once it may have minted a dot, a failure is no
+//! longer a refusal: the outcome is unknown.
 //!
-//! The coordinator acts as the leader if it can. Otherwise it forwards the write, and fails over to
-//! the next replica on a timeout. Once a leader may have minted a dot, a failure is no longer a
-//! refusal: the outcome is unknown.
+//! `lead.rs` has the leader's phases, `inquiry.rs` decides what it asks the other replicas, and
+//! `forward.rs` finds a leader if the coordinator cannot be one.
 
 pub(crate) mod absent;
 pub(crate) mod convergent;

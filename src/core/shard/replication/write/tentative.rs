@@ -1,21 +1,11 @@
 //! Tentative writes: how a SET outranks every earlier write in one round trip, whatever the clocks
-//! say. `simulations/model/` checks these rules.
+//! say. `shard/PROTOCOLS.md`, part 1, has the rules, and `simulations/model/` checks them.
 //!
-//! Of three replicas, the leader and either peer are a majority. So the leader stamps and stores
-//! the value without asking, and its peers check the timestamp:
-//!
-//! 1. A peer at which the value would lose stores nothing, and refuses with its own timestamp. So
-//!    does a peer whose disk has stalled.
-//! 2. One acceptance completes the write, because a majority had nothing later. The other peer then
-//!    gets the value unconditionally.
-//! 3. If all refuse, the leader stamps the value again above their timestamps, under a new dot, and
-//!    sends it unconditionally. After a refusal and a silence, the outcome is unknown.
-//! 4. Until then the leader shows the key to no quorum read, no log and no anti-entropy. So nobody
-//!    has seen a value that is stamped again, and the SET takes effect once.
-//! 5. After a timeout or a restart, the leader reports the value as *unconfirmed*. A read that had
-//!    to write it back reads again, because its other answers may be older than the write.
-//!
-//! The peers get the value during the leader's own fsync (`early.rs`).
+//! This file is the leader's side. The peers get the value during the leader's own fsync
+//! (`early.rs`). A peer whose disk has stalled refuses like one at which the value would lose.
+//! When one peer accepts, the other gets the value unconditionally if it has refused in that way or
+//! was not asked.
+//! After a timeout, as after a restart, the leader reports the value as *unconfirmed*.
 //!
 //! While a reader waits for a key, and for a while after a refusal, writes read a majority first
 //! instead (`inquiry.rs`). So a hot key starves nobody.
