@@ -13,7 +13,8 @@ pub struct TypedValue {
     pub value_type: ValueType,
     /// A string's bytes, or the JSON text of a collection: an object of strings for a hash, an
     /// array of strings for a set or a list, an object from members to scores, which are strings,
-    /// for a sorted set, and an object with the entries and consumer groups for a stream.
+    /// for a sorted set, and an object with the entries and consumer groups for a stream. A JSON
+    /// document is its own text.
     pub bytes: Vec<u8>,
 }
 

@@ -83,7 +83,8 @@ pub(crate) const LARGE_SCRIPT_KEY_STEPS: u64 = 300;
 /// Memory that one run of a script may allocate, in bytes, or a quarter of the node's memory for
 /// data if that is less. Beyond that, nothing is applied.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Deepest nesting of tables in the result of a script. Beyond that, nothing is applied.
+/// Deepest nesting of tables in the result of a script. Beyond that, nothing is applied. It also
+/// bounds the reply of `JSON.RESP`.
 pub(crate) const SCRIPT_RESULT_DEPTH_MAX: usize = 64;
 /// Deepest nesting that `cjson` and `cmsgpack` follow. Each level takes space on the stack.
 pub(crate) const SCRIPT_NESTING_MAX: usize = 200;
@@ -175,6 +176,16 @@ pub const SNAPSHOT_IDLE_MS: u64 = 120_000;
 pub(crate) const SNAPSHOTS_MAX: usize = 16;
 /// Time in which the leader of a partition must answer a read of pages, in milliseconds.
 pub(crate) const PAGE_READ_TIMEOUT_MS: u32 = 5_000;
+
+// # JSON documents
+
+/// Deepest nesting of arrays and objects in a document. A write beyond that fails. The text of a
+/// document, without blanks, counts as one value for the limits on size.
+pub(crate) const DOCUMENT_DEPTH_MAX: usize = 128;
+/// Longest path into a document, in bytes. A command with a longer one fails.
+pub(crate) const DOCUMENT_PATH_BYTES_MAX: usize = 4 * 1024;
+/// Deepest nesting of brackets in such a path. A command beyond that fails.
+pub(crate) const DOCUMENT_PATH_DEPTH_MAX: usize = 16;
 
 // # Siblings, retries and expiry
 

@@ -457,7 +457,7 @@ fn every_supported_command_of_redis_is_drawn() {
             lines.flat_map(str::lines).flat_map(|line| line.split([' ', '(', '|', ')']));
         words.any(|word| word == name.to_ascii_uppercase())
     };
-    // Debian's Redis has neither the commands of Peerage nor those of the search module.
+    // Debian's Redis has neither the commands of Peerage nor those of modules.
     let is_compared = |name: &str| !name.contains('.') && !NOT_COMPARED.contains(&name);
     let served = peerage_core::wire::commands::TABLE.iter().filter(|command| command.is_served());
     let names = served.map(|command| command.name);

@@ -212,12 +212,12 @@ fn libraries_can_detect_features() {
     }
     let [ours, redis] = clients.each_mut().map(|it| it.say("COMMAND INFO xgroup|create"));
     assert_eq!(ours.array()[0].array()[..2], redis.array()[0].array()[..2]);
-    for name in ["DIGEST", "delifeq", "JSON.GET", "FT.SEARCH"] {
+    for name in ["DIGEST", "delifeq", "BF.ADD", "FT.SEARCH"] {
         for reply in clients.each_mut().map(|it| show(&it.say(name))) {
             assert!(reply.contains(&format!("\"ERR unknown command '{name}'")), "{reply}");
         }
     }
-    let [ours, redis] = clients.each_mut().map(|it| replies(it, "MODULE LIST | ACL WHOAMI"));
+    let [ours, redis] = clients.each_mut().map(|it| replies(it, "ACL WHOAMI"));
     assert_eq!(ours, redis);
     let run_id = |node: &Node| {
         text(&node.resp().say("INFO server"))

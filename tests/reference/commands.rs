@@ -24,8 +24,12 @@ fn the_page_is_current() {
     let mut page = Page::new("Redis commands");
     page.section("src/core/redis/commands/mod.rs", "Using the commands");
     for (mut group, rows) in groups {
-        group[..1].make_ascii_uppercase();
-        page.heading(&group);
+        if group == "json" {
+            page.section("src/core/redis/eval/json/mod.rs", "JSON documents");
+        } else {
+            group[..1].make_ascii_uppercase();
+            page.heading(&group);
+        }
         page.table(["command", "effect"], rows);
     }
     page.section(REFUSED, "Unsupported commands");

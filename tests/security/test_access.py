@@ -34,12 +34,14 @@ TYPES = {
     "set": "SADD {} 1 {}",
     "sorted-set": "ZADD {} 1 1 2 {}",
     "stream": "XADD {} 1 1 {}",
+    "json": 'JSON.SET {} $ "{}"',
 }
 KEY_WORDS = {"key", "newkey", "source", "destination", "key ..."}
 #: Arguments by their names. Any other is 1.
 ARGUMENTS = {
     "cursor": "0",
     "db": "2",
+    "path": "$",
     "timeout": "0.01",
     "pattern": "*",
     "channel": "secret",
@@ -58,7 +60,7 @@ HARMLESS = re.compile(
     r"|caching|tracking|trackinginfo|unblock)"
     r"|config (get|help)|pubsub (help|numsub)|script (exists|help|load)"
     r"|cluster (countkeysinslot|getkeysinslot|help|info|keyslot|myid|nodes|shards|slots)"
-    r"|(acl|memory|module|object|xgroup|xinfo) help|acl whoami|module list"
+    r"|(acl|json\.debug|memory|module|object|xgroup|xinfo) help|acl whoami|module list"
 )
 #: The same for newline-JSON and HTTP.
 HARMLESS_JSON = {"BUCKETS", "CONFLICTS", "CONSISTENCY", "COUNT", "INFO", "KEYS", "PING", "RING"}

@@ -68,11 +68,11 @@ step = [
   {at = "0s", command = "BLPOP never 0"},
   {at = "1s", command = "RPUSH q job"},
   {rate = 10, for = "1s", command = "INCR n:${n%2}", expect = "ok"},
-  {every = "1s", command = "JSON.GET doc"},
+  {every = "1s", command = "BF.EXISTS filter a"},
 ]"#;
     let seen = &run(scenario, None)["clients"];
     assert_eq!((number(&seen["total"]["ok"]), number(&seen["total"]["error"])), (19, 4));
-    assert_eq!(seen["unsupported"], json!({"JSON.GET": 3}));
+    assert_eq!(seen["unsupported"], json!({"BF.EXISTS": 3}));
     assert_eq!(column(&seen["values"], "key"), json!(["a", "b", "h", "n:0", "n:1", "a", "b"]));
     let text = sim(1, "run", &scenario.replace("42", "43").replace("\"5\"", "\"6\""), None);
     for part in ["line 14: expected 43 from EVAL", "expected exactly 6", "still waited"] {

@@ -176,7 +176,17 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("client", &[ANY_BELOW_SHELL]),
     ("load", &["client"]),
-    ("tools", &[ANY_BELOW_SHELL, "client", "config::Config", "redis::rdb", "wire::FeedBarrier"]),
+    (
+        "tools",
+        &[
+            ANY_BELOW_SHELL,
+            "client",
+            "config::Config",
+            "redis::json",
+            "redis::rdb",
+            "wire::FeedBarrier",
+        ],
+    ),
     (
         "cli",
         &[
@@ -243,6 +253,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("hex", &["causality", "api", "cluster", "redis", "search", "store", "wire", "sim", "cli"]),
     ("indicatif", &["cli"]),
     ("itoa", &["redis", "wire"]),
+    ("jsonpath-rust", &["redis"]),
     ("libc", &["server"]),
     ("libfuzzer-sys", &[]),
     ("num-bigint", &["redis"]),
@@ -456,6 +467,7 @@ pub(crate) fn no_floats(file: &File) -> Vec<String> {
     // Redis defines these numbers as floats. One node runs a command, so no two nodes must agree.
     let exempt = [
         "src/core/redis/script/",
+        "src/core/redis/json/number.rs",
         "src/core/redis/merge.rs",
         "src/core/redis/numbers/double.rs",
         "src/core/redis/eval/hyperloglog/estimate.rs",

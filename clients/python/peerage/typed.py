@@ -17,6 +17,7 @@ _FIELDS = {
     "list": "collection",
     "zset": "collection",
     "stream": "collection",
+    "ReJSON-RL": "collection",
 }
 #: In JSON text: an escaped backslash, a surrogate pair, or the surrogate that stands for one byte.
 _ESCAPE = re.compile(
@@ -30,7 +31,7 @@ class TypedValue(Generic[T]):
 
     #: A string, or the JSON text of a collection.
     value: T
-    #: ``string``, ``hash``, ``set``, ``list``, ``zset`` or ``stream``.
+    #: ``string``, ``hash``, ``set``, ``list``, ``zset``, ``stream``, or ``ReJSON-RL`` for JSON.
     type: str
 
 

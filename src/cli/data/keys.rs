@@ -81,9 +81,9 @@ pub(crate) struct Set {
     /// Time to live in seconds, with up to three decimals [default: no expiry]
     #[arg(long, value_name = "SECONDS", value_parser = argument::seconds)]
     ttl: Option<String>,
-    /// Store VALUE as a collection, given in JSON as `get` prints one [default: string]
+    /// Store VALUE as a collection or a document, in JSON as `get` prints one [default: string]
     #[arg(long = "type", value_name = "TYPE")]
-    #[arg(value_parser = ["string", "hash", "set", "list", "zset", "stream"])]
+    #[arg(value_parser = ["string", "hash", "set", "list", "zset", "stream", "ReJSON-RL"])]
     kind: Option<String>,
     #[command(flatten)]
     condition: SetCondition,
@@ -263,7 +263,7 @@ impl Set {
             };
             let (mut text, mut client) = (read()?, self.client.client()?);
             let limits = Limits::of(&mut client)?;
-            if limits.needs_parts(self.client.bucket.as_deref(), &text) {
+            if limits.needs_parts(self.client.bucket.as_deref(), kind, &text) {
                 let address = |call| self.with_ttl(self.level.apply(call));
                 let mut upload = Upload::new(
                     &client.host,

@@ -44,6 +44,8 @@ pub(crate) enum Value {
     /// A blocking command has found nothing yet, and is to run again in this form. It is shown as
     /// a null array if its client does not wait any longer.
     Blocked(Box<Statement>, Wait),
+    /// What RESP2 shows, and what RESP3 shows instead.
+    ByVersion(#[serde(deserialize_with = "nested")] Box<(Self, Self)>),
     /// A compact form of `Pairs` of a name and a double, as which it is stored and sent.
     #[serde(skip)]
     Scored(Box<Scored>),
@@ -119,12 +121,20 @@ impl Value {
         Self::Typed(kind, Box::new(plain))
     }
 
+    pub(crate) fn by_version(two: Self, three: Self) -> Self {
+        Self::ByVersion(Box::new((two, three)))
+    }
+
     /// Visits each of its bulk strings.
     pub(crate) fn for_each_bulk(&mut self, visit: fn(&mut Bytes)) {
         match self {
             Self::Bulk(bytes) => visit(bytes),
             Self::Scored(scored) => scored.names_mut().for_each(visit),
             Self::Typed(_, plain) => plain.for_each_bulk(visit),
+            Self::ByVersion(both) => {
+                both.0.for_each_bulk(visit);
+                both.1.for_each_bulk(visit);
+            }
             Self::Array(items) | Self::Set(items) => {
                 for item in items {
                     item.for_each_bulk(visit);
@@ -168,6 +178,7 @@ impl Value {
             Self::Bulk(bytes) => bytes.len(),
             Self::Blocked(statement, _) => statement.frame.len(),
             Self::Typed(_, plain) => plain.bytes(),
+            Self::ByVersion(both) => both.0.bytes() + both.1.bytes(),
             Self::Scored(scored) => scored.bytes(),
             Self::Simple(text) | Self::Error(text) => text.len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::bytes).sum(),

@@ -15,6 +15,7 @@
 //! | `blocking` | what the blocking commands wait for |
 //! | `script/`, `functions/`, `receivers` | running Lua; stored libraries; PUBLISH in a script |
 //! | `trace` | the calls of a script, for MONITOR |
+//! | `json/` | the text of JSON documents, and paths into it |
 //! | `rdb/`, `whole` | whole values in the format of Redis, and as JSON |
 //! | `merge` | the merge rules, by which siblings are shown as one value |
 //! | `serial/` | random commands and their serial run, for simulations |
@@ -26,6 +27,7 @@ pub mod commands;
 pub(crate) mod eval;
 pub(crate) mod functions;
 mod glob;
+pub mod json;
 pub(crate) mod merge;
 pub mod notifications;
 pub(crate) mod numbers;

@@ -10,7 +10,8 @@
 //! * `FLUSHDB`, `FLUSHALL`, an eviction and a `SET` with a past expiry send `del` for each key that
 //!   they remove. There is no `evicted`, so the class `e` selects nothing.
 //! * A collection stored whole, by an import, a restore or newline-JSON, sends one `hset`, `sadd`,
-//!   `rpush`, `zadd` or `xadd`.
+//!   `rpush`, `zadd`, `xadd` or `json.set`.
+//! * `JSON.DEL` of a whole document sends `del` after `json.del`. JSON events have the class `d`.
 //! * A convergent write sends its command's event, such as `incrby`; merging sends none.
 //! * An `LTRIM` that removes nothing sends no event. `MSET` sends one event for a repeated key.
 //! * A hash that goes with its last field sends `expired` instead of `hexpired` and `del` if a
@@ -104,6 +105,7 @@ impl KeyEvent {
             Kind::List => 'l',
             Kind::SortedSet => 'z',
             Kind::Stream => 't',
+            Kind::Json => 'd',
         };
         Self { key: key.clone(), name: name.into(), class, expiry_ms: None }
     }
@@ -128,6 +130,7 @@ pub(crate) fn whole_value_event(kind: Kind) -> &'static str {
         Kind::List => "rpush",
         Kind::SortedSet => "zadd",
         Kind::Stream => "xadd",
+        Kind::Json => "json.set",
     }
 }
 

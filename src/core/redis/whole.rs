@@ -1,4 +1,4 @@
-//! Parses a whole collection from the JSON text in which other protocols show it.
+//! Parses a whole collection or document from the JSON text in which other protocols show it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,6 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::de::{self, Deserialize, Deserializer, SeqAccess, Visitor};
 
+use super::json;
 use crate::api::Fault;
 use crate::api::collection::hash::{self, FIELD_EXPIRY_MS_MAX, Fields};
 use crate::api::collection::sorted_set::{self, Member};
@@ -13,6 +14,10 @@ use crate::api::collection::{Kind, Score, encode_members, list, stream};
 
 /// The inline form of a collection that is given as GET shows it.
 pub(crate) fn parse(kind: Kind, text: &[u8], bytes_max: usize) -> Result<Bytes, Fault> {
+    if kind == Kind::Json {
+        return json::canonical(text)
+            .map_err(|why| bad(format!("the value is no document: {why}")));
+    }
     if has_lone_surrogate(text) {
         return Err(bad(format!(
             "the {} has the escape of a lone surrogate, such as \\udc80, which stands for no \
@@ -55,7 +60,7 @@ fn form(kind: Kind) -> &'static str {
     match kind {
         Kind::Hash => "object of strings, or of pairs of a string and its expiry time",
         Kind::SortedSet => "object of scores, each written as a string",
-        Kind::String | Kind::Set | Kind::List | Kind::Stream => "array of strings",
+        Kind::String | Kind::Set | Kind::List | Kind::Stream | Kind::Json => "array of strings",
     }
 }
 
@@ -76,7 +81,7 @@ fn parse_elements(kind: Kind, text: &[u8]) -> Option<Bytes> {
             let members: Option<Vec<_>> = object()?.into_iter().map(member).collect();
             Some(sorted_set::encode(&members?))
         }
-        Kind::String | Kind::Stream => None,
+        Kind::String | Kind::Stream | Kind::Json => None,
     }
 }
 

@@ -59,8 +59,8 @@ pub(crate) enum Kind {
     Keys = 3,
     /// Nothing. The last frame.
     End = 4,
-    /// Like `Keys`, if they hold a list, a sorted set or a stream. A reader that lacks those types
-    /// refuses the file, and does not restore them as strings.
+    /// Like `Keys`, if they hold a list, a sorted set, a stream or a JSON document. A reader that
+    /// lacks those types refuses the file, and does not restore them as strings.
     OrderedKeys = 5,
     /// One part of a large collection.
     Part = 6,

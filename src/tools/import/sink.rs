@@ -191,6 +191,7 @@ impl<'a, 'f> Sink<'a, 'f> {
             self.limits = client.and_then(|mut client| Limits::of(&mut client)).ok();
         }
         let (bucket, text) = (line.bucket.as_deref(), &line.record.value);
-        self.limits.as_ref().is_some_and(|limits| limits.needs_parts(bucket, text))
+        let mut known = self.limits.iter().zip(line.kind);
+        known.any(|(limits, kind)| limits.needs_parts(bucket, kind, text))
     }
 }

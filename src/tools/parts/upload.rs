@@ -66,7 +66,10 @@ impl Limits {
 
     /// Whether a collection with this JSON text may be too large for SET, and can go in parts.
     /// SET would store it without pages, so it takes only the size of a few parts.
-    pub(crate) fn needs_parts(&self, bucket: Option<&str>, text: &[u8]) -> bool {
+    pub(crate) fn needs_parts(&self, bucket: Option<&str>, kind: &str, text: &[u8]) -> bool {
+        if Kind::from_name(kind) == Some(Kind::Json) {
+            return false;
+        }
         let bucket = bucket.unwrap_or(DEFAULT_BUCKET);
         let of_bucket = self.buckets.get(bucket);
         let bytes_max = self.value_bytes_max.min(of_bucket.copied().unwrap_or(usize::MAX));

@@ -91,7 +91,7 @@ impl Census {
         let single = record.siblings.is_empty().then_some(shown);
         for version in record.siblings.iter().chain(single) {
             let mut bytes = version.value.len();
-            if version.kind.is_some() {
+            if version.kind.as_deref().is_some_and(|name| name != Kind::Json.name()) {
                 self.longest_collection_bytes = self.longest_collection_bytes.max(bytes);
                 bytes = longest_element_bytes(&version.value);
             }

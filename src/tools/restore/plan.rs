@@ -258,8 +258,9 @@ impl Plan {
             Err(String::from("has a type that this version does not know; use a newer one"))
         } else if policy.has(|it| it.convergent) && census.ordered_types.count > 0 {
             Err(format!(
-                "has lists, sorted sets or streams in {}, which the convergent bucket {name} \
-                 cannot hold; choose other keys with --prefix, or another bucket with --into",
+                "has lists, sorted sets, streams or JSON documents in {}, which the convergent \
+                 bucket {name} cannot hold; choose other keys with --prefix, or another bucket \
+                 with --into",
                 census.ordered_types
             ))
         } else {

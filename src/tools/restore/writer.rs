@@ -53,8 +53,8 @@ impl KeyWriter<'_> {
                     contended.push((key, vec![version]));
                 }
                 [version] if version.kind.is_none() => strings.push((key, version)),
-                [version]
-                    if self.plan.limits().needs_parts(Some(&self.bucket.name), &version.value) =>
+                [version @ Version { kind: Some(kind), value, .. }]
+                    if self.plan.limits().needs_parts(Some(&self.bucket.name), kind, value) =>
                 {
                     self.write_part(client, &mut None, Part::ONLY, (key, version))?;
                     uploaded += 1;

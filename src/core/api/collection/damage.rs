@@ -63,7 +63,9 @@ impl Reader<'_, '_> {
             Kind::SortedSet => self.sorted_set_of(distinct(pairs))?,
             Kind::Stream => self.stream_of(distinct(pairs).collect())?,
             Kind::Hash => self.paged.inline_fields(self.source, pairs, true)?,
-            kind @ (Kind::Set | Kind::String) => encode_members(kind, &pairs.into_iter().collect()),
+            kind @ (Kind::Set | Kind::String | Kind::Json) => {
+                encode_members(kind, &pairs.into_iter().collect())
+            }
         };
         Ok((payload, next.map(Inspection::Salvage)))
     }

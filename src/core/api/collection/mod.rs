@@ -5,7 +5,8 @@
 //! the members in ascending order, each as a varint length and its bytes; in a hash the field's
 //! value follows in the same form. The other kinds are made of `Trees`. The payload of a large
 //! collection is the head of its pages, and a read that shows it puts the inline form in its place.
-//! A hash whose fields have TTLs has a form of its own (`hash.rs`).
+//! A hash whose fields have TTLs has a form of its own (`hash.rs`). A JSON document has a kind
+//! too, but like a string it is always one payload (`redis/json/`).
 
 pub(crate) mod damage;
 pub(crate) mod hash;
@@ -46,11 +47,20 @@ pub enum Kind {
     SortedSet,
     /// Entries with ascending ids, and the state of their consumer groups.
     Stream,
+    /// A JSON document.
+    Json,
 }
 
 impl Kind {
-    const ALL: [Self; 6] =
-        [Self::String, Self::Hash, Self::Set, Self::List, Self::SortedSet, Self::Stream];
+    pub(crate) const ALL: [Self; 7] = [
+        Self::String,
+        Self::Hash,
+        Self::Set,
+        Self::List,
+        Self::SortedSet,
+        Self::Stream,
+        Self::Json,
+    ];
 
     /// The type of a stored value.
     pub fn of(entry: &Entry) -> Self {
@@ -67,6 +77,7 @@ impl Kind {
             Self::List => "list",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
+            Self::Json => "ReJSON-RL",
         }
     }
 
@@ -84,6 +95,7 @@ impl Kind {
             Self::List => "LRANGE and a short range",
             Self::SortedSet => "ZSCAN, or ZRANGE and a short range",
             Self::Stream => "XRANGE and COUNT",
+            Self::Json => "JSON.GET and a path",
         }
     }
 
@@ -96,12 +108,18 @@ impl Kind {
             Self::List => 3,
             Self::SortedSet => 4,
             Self::Stream => 5,
+            Self::Json => 7,
         }
     }
 
     /// The tag under which such a value is stored.
     pub(crate) fn tag_of(self, payload: &[u8]) -> u8 {
         if Summary::split(self, payload).is_some() { FIELD_TTLS_TAG } else { self.tag() }
+    }
+
+    /// Whether such a value consists of elements, so that it can have pages and travel in parts.
+    pub fn has_elements(self) -> bool {
+        !matches!(self, Self::String | Self::Json)
     }
 
     /// Every type but the string.
@@ -143,13 +161,14 @@ pub(crate) fn encode_set(members: &[Bytes]) -> Bytes {
     payload.into()
 }
 
-/// A value as protocols other than RESP show it: a string as it is, a hash, sorted set or stream as
-/// a JSON object, and a set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so
-/// nothing is lost. The head of a paged collection, which has none of its members, is `null`.
+/// A value as protocols other than RESP show it: a string or a document as it is, a hash, sorted
+/// set or stream as a JSON object, and a set or list as a JSON array. Bytes that are not UTF-8 stay
+/// as they are, so nothing is lost. The head of a paged collection, which has none of its members,
+/// is `null`.
 pub fn shown(entry: &Entry) -> Bytes {
     match Kind::of(entry) {
         _ if Head::of(entry).is_some() => Bytes::from_static(b"null"),
-        Kind::String => entry.payload.clone(),
+        Kind::String | Kind::Json => entry.payload.clone(),
         Kind::Hash => hash::shown(&entry.payload),
         Kind::List => list::shown(&Trees::decode(&entry.payload)),
         Kind::SortedSet => sorted_set::shown(&Trees::decode(&entry.payload)),
@@ -170,9 +189,9 @@ fn shown_set(payload: &[u8]) -> Bytes {
     text.into()
 }
 
-/// The text that search indexes: a string itself, a hash as a JSON object, or the values of a
-/// stream or the members of another collection, one on each line. Those that are not UTF-8 are left
-/// out. A paged collection has a text only as an excerpt.
+/// The text that search indexes: a string or a document itself, a hash as a JSON object, or the
+/// values of a stream or the members of another collection, one on each line. Those that are not
+/// UTF-8 are left out. A paged collection has a text only as an excerpt.
 pub(crate) fn searchable(entry: &Entry) -> Bytes {
     searchable_of(Kind::of(entry), &entry.payload)
 }
@@ -180,7 +199,7 @@ pub(crate) fn searchable(entry: &Entry) -> Bytes {
 fn searchable_of(kind: Kind, payload: &Bytes) -> Bytes {
     match kind {
         _ if let Some(head) = Head::decode(kind, payload) => head.text_in(payload),
-        Kind::String => payload.clone(),
+        Kind::String | Kind::Json => payload.clone(),
         Kind::Hash => searchable_hash(payload, usize::MAX).0,
         Kind::List => lines(list::elements(&Trees::decode(payload))),
         Kind::SortedSet => lines(sorted_set::names(&Trees::decode(payload))),
@@ -208,12 +227,12 @@ fn searchable_hash(payload: &[u8], mut room: usize) -> (Bytes, bool) {
     (text.into(), room == 0)
 }
 
-/// The number of fields, members or elements; `None` for a string.
+/// The number of fields, members or elements; `None` for a string or a document.
 pub(crate) fn length(entry: &Entry) -> Option<usize> {
     let (kind, payload) = (Kind::of(entry), &entry.payload);
     match kind {
         _ if let Some(head) = Head::of(entry) => Some(head.elements(kind)),
-        Kind::String => None,
+        Kind::String | Kind::Json => None,
         Kind::List => Some(Trees::decode(payload).len(list::ELEMENTS)),
         Kind::SortedSet => Some(Trees::decode(payload).len(sorted_set::BY_NAME)),
         Kind::Stream => Some(Trees::decode(payload).len(stream::ENTRIES)),
@@ -242,6 +261,16 @@ pub fn put_quoted(text: &mut Vec<u8>, bytes: &[u8]) {
         }
     }
     text.push(b'"');
+}
+
+/// The length of the JSON string at the start of a text, with both quotation marks. It exceeds the
+/// length of the text if the string does not end.
+pub(crate) fn quoted_length(text: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(&byte) = text.get(at).filter(|&&byte| byte != b'"') {
+        at += if byte == b'\\' { 2 } else { 1 };
+    }
+    at + 1
 }
 
 /// The names and values in the inline form of a hash or set.

@@ -24,9 +24,8 @@ const MODULES: &str = "it belongs to a Redis module that has no equivalent here"
 #[rustfmt::skip]
 pub(super) const REFUSED: &[(&str, &[&str])] = &[
     (MODULES, &[
-        "bf.add", "bf.exists", "cf.add", "cf.exists", "cms.initbydim", "graph.query", "json.del",
-        "json.get", "json.mget", "json.mset", "json.set", "json.type", "tdigest.create", "topk.add",
-        "ts.add", "ts.range",
+        "bf.add", "bf.exists", "cf.add", "cf.exists", "cms.initbydim", "graph.query",
+        "tdigest.create", "topk.add", "ts.add", "ts.range",
     ]),
     (PERSISTENCE, &["bgrewriteaof", "bgsave", "lastsave", "save"]),
     (PROCESS, &["debug", "shutdown"]),

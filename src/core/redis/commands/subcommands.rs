@@ -99,12 +99,16 @@ pub(super) const FUNCTION: &[Subcommand] = &[
     sub("stats", 2, "", "counts the libraries and their functions"),
 ];
 
+pub(in crate::redis) const JSON_DEBUG: &[Subcommand] =
+    &[HELP, sub("memory", -3, "key [path]", "returns the bytes of the stored text of values")];
+
 pub(in crate::redis) const MEMORY: &[Subcommand] = &[
     HELP,
     sub("usage", -3, "key [SAMPLES count]", "returns the stored bytes of a key and its value"),
 ];
 
-pub(super) const MODULE: &[Subcommand] = &[HELP, sub("list", 2, "", "returns an empty list")];
+pub(super) const MODULE: &[Subcommand] =
+    &[HELP, sub("list", 2, "", "names the modules of Redis whose commands are built in")];
 
 pub(in crate::redis) const OBJECT: &[Subcommand] = &[
     sub("encoding", 3, "key", "returns the encoding of Redis that is most like that of a value"),

@@ -4,7 +4,7 @@ use super::refused::REFUSED;
 use super::{Command, Group, Route, control};
 use crate::redis::eval::keys::{self, inspection};
 use crate::redis::eval::{
-    bits, hashes, hyperloglog, increx, lcs, lists, sets, sorted_sets, streams, strings,
+    bits, hashes, hyperloglog, increx, json, lcs, lists, sets, sorted_sets, streams, strings,
 };
 use crate::redis::script;
 
@@ -24,6 +24,7 @@ const FAMILIES: &[(&str, &[Command])] = &[
     ("sorted-set", sorted_sets::BLOCKING),
     ("stream", streams::COMMANDS),
     ("geo", sorted_sets::geo::COMMANDS),
+    ("json", json::COMMANDS),
     ("generic", keys::sort::COMMANDS),
     ("generic", keys::COMMANDS),
     ("generic", keys::dumps::COMMANDS),

@@ -17,7 +17,7 @@ use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Glob, commands};
 use crate::time::Hlc;
 
-const WORDS: &str = "string hash set list zset stream none \
+const WORDS: &str = "string hash set list zset stream ReJSON-RL none \
     0 1 2 -1 -2 7 2147483648 9223372036854775807 \
     -9223372036854775807 -9223372036854775808 9223372036854775 18446744073709551615 0.5 1e4932 \
     -1e-4951 inf nan NX XX GT LT GET EX PX EXAT PXAT KEEPTTL PERSIST MATCH COUNT LIMIT NOVALUES \
@@ -25,12 +25,13 @@ const WORDS: &str = "string hash set list zset stream none \
     BIT BYTE AND NOT SET INCRBY OVERFLOW SAT i64 u63 #1 REPLACE DB USAGE ENCODING \
     STREAMS MINID ~ - + $ > * 1-* (1 FORCE FULL \
     WITHSCORES BYSCORE BYLEX REV WEIGHTS AGGREGATE MIN MAX INCR CH [a -inf 0x1p-1074 \
-    a b *[a-";
+    a b *[a- $..* $.a[-1] .a $..[?(@.a>1)] $..[::-2] [1,{}] {\"a\":null} \"a\" INDENT";
 const PAYLOADS: &[&[u8]] = &[
     b"\x03\x00\x01a\x00\x01b\x00\x01a",
     b"\x01a\x0212\x01b\x00",
     b"\x00\x01a\x02bc",
     b"10",
+    br#"{"a":[1,2.5,{"a":"x\"y","b":true}],"b":{},"c":null}"#,
     b"\x01\x01a\x08\xbf\xf0\0\0\0\0\0\0\x01\x09\xbf\xf0\0\0\0\0\0\0a\0",
 ];
 
@@ -66,13 +67,11 @@ fn every_command_survives_hostile_arguments_damaged_values_and_missing_pages() {
             }
         }
         let transaction = builder.into_block([].into(), 10_000);
-        let kinds =
-            [Kind::String, Kind::Hash, Kind::Set, Kind::List, Kind::SortedSet, Kind::Stream];
         let (mut pages, has_pages) = (Pages::default(), random.random());
-        let stored = kinds.map(|kind| {
+        let stored = Kind::ALL.map(|kind| {
             let payload = mutate(&mut random, PAYLOADS);
             let paged = Paged::open(kind, payload.clone().into(), 1).into_new();
-            let is_paged = has_pages && kind != Kind::String && !paged.is_empty();
+            let is_paged = has_pages && kind.has_elements() && !paged.is_empty();
             entry(kind, if is_paged { pages.store(paged).into() } else { payload })
         });
         let source = &mut |id| match random.random_range(0..20) {

@@ -21,6 +21,7 @@ mod fuzz;
 pub(crate) mod hashes;
 pub(super) mod hyperloglog;
 pub(super) mod increx;
+pub(super) mod json;
 pub(super) mod keyless;
 pub(super) mod keys;
 mod keyspace;

@@ -91,7 +91,8 @@ pub(crate) fn read_value(payload: &[u8], meter: &Meter, unix_ms: u64) -> Result<
     meter.spend(bytes.len() as u64 / 8)?;
     let inline = whole::parse(kind, &bytes, RESTORE_BYTES_MAX / 4).ok().ok_or_else(bad_format)?;
     meter.spend(inline.len() as u64 / 8)?;
-    Ok(Restored { kind, inline, longest: text.longest() })
+    let longest = if kind.has_elements() { text.longest() } else { inline.len() };
+    Ok(Restored { kind, inline, longest })
 }
 
 /// Passes the source of each library to `visit`.

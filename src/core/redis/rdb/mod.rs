@@ -5,10 +5,12 @@
 //! | --- | --- |
 //! | `reader`, `packed` | numbers, strings and the checksum; many elements in one string |
 //! | `value`, `stream`, `template`, `skip` | reading a value in any encoding |
+//! | `document` | reading and writing a JSON document |
 //! | `text` | the JSON text that reading a collection yields |
 //! | `writer/` | writing a value or a file, for Redis 7.0, or for 7.4 if fields have TTLs |
 //! | `dump` | the payload of `DUMP`: a value, a version and a checksum |
 
+mod document;
 pub(crate) mod dump;
 mod packed;
 mod reader;

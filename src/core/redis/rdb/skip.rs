@@ -11,9 +11,13 @@ const MODULE_ALPHABET: &[u8; 64] =
 /// Skips the data of a module, and returns the name of its type.
 pub fn module(reader: &mut Reader<impl Read>) -> io::Result<String> {
     let id = reader.number()?;
-    tagged_items(reader)?;
+    tagged_items(reader).map(|()| type_name(id))
+}
+
+/// The name in the id of a module's type.
+pub(super) fn type_name(id: u64) -> String {
     let letter = |index: u32| usize::from((id >> (58 - 6 * index)).to_le_bytes()[0] & 0x3f);
-    Ok((0..9).map(|index| char::from(MODULE_ALPHABET[letter(index)])).collect())
+    (0..9).map(|index| char::from(MODULE_ALPHABET[letter(index)])).collect()
 }
 
 /// Skips what modules have attached to the next key. Four bytes name each class of metadata.
@@ -37,7 +41,7 @@ pub(super) fn array(reader: &mut Reader<impl Read>) -> io::Result<()> {
     Ok(())
 }
 
-fn tagged_items(reader: &mut Reader<impl Read>) -> io::Result<()> {
+pub(super) fn tagged_items(reader: &mut Reader<impl Read>) -> io::Result<()> {
     loop {
         match reader.number()? {
             0 => return Ok(()),

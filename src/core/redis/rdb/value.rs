@@ -6,7 +6,7 @@ use super::packed::{Packing, unpack};
 use super::reader::{Reader, corrupt};
 use super::template::{self, Templates};
 use super::text::Text;
-use super::{KEY_METADATA, skip, stream};
+use super::{KEY_METADATA, document, skip, stream};
 use crate::api::collection::{Kind, Score};
 use crate::limits::{IMPORTED_COLLECTION_BYTES_MAX, VALUE_BYTES_CEILING};
 
@@ -14,7 +14,7 @@ use crate::limits::{IMPORTED_COLLECTION_BYTES_MAX, VALUE_BYTES_CEILING};
 #[derive(Debug)]
 pub struct Value {
     pub kind: Kind,
-    /// A string's bytes, or a collection's JSON text.
+    /// A string's bytes, or the JSON text of a collection or a document.
     pub bytes: Vec<u8>,
     /// What Peerage cannot keep of it.
     pub loss: Option<String>,
@@ -57,7 +57,7 @@ impl Value {
 
     /// Whether it is a collection without elements, such as a hash whose fields have all expired.
     pub fn is_gone(&self) -> bool {
-        self.kind != Kind::String && matches!(&self.bytes[..], b"{}" | b"[]")
+        self.kind.has_elements() && matches!(&self.bytes[..], b"{}" | b"[]")
     }
 
     /// Notes that modules had attached data to its key.
@@ -79,10 +79,10 @@ impl Value {
         let (kind, bytes) = match encoding {
             0 => (Kind::String, Ok(decoder.reader.string()?)),
             6 => return Err(corrupt("a module has saved a key in a form that only it can read")),
-            7 => {
-                let name = skip::module(decoder.reader)?;
-                return Ok(Err(format!("its type {name} belongs to a Redis module")));
-            }
+            7 => match document::read(decoder.reader)? {
+                Ok(text) => (Kind::Json, Ok(text)),
+                Err(why) => return Ok(Err(why)),
+            },
             28 => {
                 skip::array(decoder.reader)?;
                 return Ok(Err(String::from("Peerage has no type array")));

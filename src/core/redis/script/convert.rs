@@ -98,6 +98,7 @@ pub(super) fn to_lua<'a>(
             guard.record("double", Object::Number(score.map_or(f64::NAN, Score::number)))
         }
         Value::Typed(_, plain) => convert(plain),
+        Value::ByVersion(both) => convert(if is_three { &both.1 } else { &both.0 }),
         Value::Scored(scored) => convert(&scored.expanded()),
     }
 }

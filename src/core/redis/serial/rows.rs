@@ -11,6 +11,13 @@ const NOT_DRAWN: &[(&str, &str)] = &[
         "discard eval eval_ro evalsha evalsha_ro exec fcall fcall_ro function kv.bucket \
          kv.consistency kv.id multi script select",
     ),
+    (
+        "the grammar has no paths and no documents",
+        "json.arrappend json.arrindex json.arrinsert json.arrlen json.arrpop json.arrtrim \
+         json.clear json.debug json.del json.forget json.get json.merge json.mget json.mset \
+         json.numincrby json.nummultby json.objkeys json.objlen json.resp json.set json.strappend \
+         json.strlen json.toggle json.type",
+    ),
     ("they need two requests on one connection, which SP1 and K1 check", "unwatch watch"),
     (
         "they visit all keys of a database, and not at one instant",

@@ -7,6 +7,8 @@ use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 
+use crate::api::collection::quoted_length;
+
 /// A piece of a JSON text. Nulls are left out.
 #[derive(Debug)]
 pub(super) enum Event<'a> {
@@ -29,7 +31,7 @@ pub(super) fn events(text: &str) -> Option<impl Iterator<Item = Event<'_>>> {
     Some(std::iter::from_fn(move || {
         loop {
             let length = match rest.bytes().next()? {
-                b'"' => string_length(rest.as_bytes()),
+                b'"' => quoted_length(rest.as_bytes()),
                 b'-' | b'0'..=b'9' | b'a'..=b'z' => {
                     rest.find([',', '}', ']', ' ', '\n', '\r', '\t'])?
                 }
@@ -49,15 +51,6 @@ pub(super) fn events(text: &str) -> Option<impl Iterator<Item = Event<'_>>> {
             });
         }
     }))
-}
-
-/// The length of the string at the start, with both quotation marks.
-fn string_length(text: &[u8]) -> usize {
-    let mut at = 1;
-    while let Some(&byte) = text.get(at).filter(|&&byte| byte != b'"') {
-        at += if byte == b'\\' { 2 } else { 1 };
-    }
-    at + 1
 }
 
 fn decoded(quoted: &str) -> Cow<'_, str> {

@@ -74,7 +74,7 @@
 //!
 //! | part | meaning |
 //! | --- | --- |
-//! | u8 | tag: 0 string, 1 hash, 2 set, 3 list, 4 sorted set, 5 stream; 64 to 75 convergent |
+//! | u8 | tag: 0 string, 1 or 6 hash, 2 set, 3 list, 4 zset, 5 stream, 7 JSON; 64-75 convergent |
 //! | u8 | flags: 1 = added by this change, 2 = expiry, 4 = request id, 8 = path |
 //! | dot | the write; with flag 1, instead a varint index into the dots gained |
 //! | u64 | hybrid timestamp |

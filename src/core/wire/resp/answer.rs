@@ -49,6 +49,7 @@ pub(super) enum Body {
     Number(i64),
     EmptyPage,
     Hello,
+    Modules,
     Role,
     Sentinel(Box<sentinel::Question>),
     ClientId,
@@ -249,6 +250,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, audience: Audience, facts: &Fa
         Body::SlowLog(action) => writer.value(&action.run(&facts.gauges.slow_log)),
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),
+        Body::Modules => node::put_modules(writer),
         Body::Help(command) => writer.value(&command.help()),
         Body::Map(map) => cluster::put(writer, map, audience.port, facts),
         Body::Consistency(level, bucket) => {

@@ -65,7 +65,7 @@ impl Planner {
             Control::Auth => self.immediate(node::auth(&mut session.access, arguments)?),
             Control::Acl => self.immediate(acl(command, arguments, session)?),
             Control::Module => self.immediate(match describe::subcommand(command, arguments)? {
-                "list" => Body::Bulks(Vec::new()),
+                "list" => Body::Modules,
                 _ => Body::Help(command),
             }),
             Control::Command => self.immediate(describe::command(command, arguments)?),

@@ -112,6 +112,7 @@ impl Writer<'_> {
             Value::Receivers(_) => self.number(0),
             Value::Bulk(bytes) => self.bulk(bytes),
             Value::Typed(kind, plain) => self.typed(*kind, plain),
+            Value::ByVersion(both) => self.value(if is_two { &both.0 } else { &both.1 }),
             Value::Scored(scored) => self.scored(scored),
             Value::Simple(text) => self.simple(text),
             Value::Error(text) => self.error(text),

@@ -102,11 +102,14 @@ function mergedValue({ merged }, values) {
     facts: factsOf(["string", size(bytes.length), "merged by a rule"], expiresMs) };
 }
 
+/** A string or a JSON document is shown and edited as a whole. */
+const isText = ({ type }) => type === "string" || type === "ReJSON-RL";
+
 function keyButtons(key, value) {
   const button = (id, text, action) => h("button", { id, onclick: () => action(key, value) }, text);
   return h("div", { class: "actions" },
     value && [
-      value.type === "string" && button("edit", "Edit", editString),
+      isText(value) && button("edit", "Edit", editText),
       key.isOrdered && button("expire", "Set expiry", expire),
       value.expiresMs !== undefined && button("persist", "Remove expiry", persist)],
     button("delete", "Delete", deleteKey));
@@ -114,16 +117,17 @@ function keyButtons(key, value) {
 
 async function valueCard(key, value) {
   if (!value) return card("Value", null, empty("This key has no value."));
-  if (value.type === "string") return card("Value", value.facts, stringView(key.name, value.bytes));
+  if (isText(value)) return card("Value", value.facts, stringView(key.name, value.bytes));
   const edits = key.isOrdered ? "need a majority at every level" : "use the level of its bucket";
   return card("Value", value.facts, await elementsView(key, value.type, value.bytes),
     key.mayWrite && chosenLevel() && empty(`Edits of this ${value.type} ${edits}.`));
 }
 
-function editString(key, { bytes, expiresMs }) {
+function editText(key, { type, bytes, expiresMs }) {
   const box = editor("Value", bytes, { rows: 14 });
   const write = () =>
-    key.apply(replace(key, box.read(), { expires_at_ms: expiresMs }), "The value is saved.", 1);
+    key.apply(replace(key, box.read(), { type, expires_at_ms: expiresMs }),
+      "The value is saved.", 1);
   ask(key.root, { title: "Edit value", verb: "Save", isReady: box.isChanged, write,
     body: [box.element, expiresMs && h("small", {}, `It still expires ${time(expiresMs)}.`)] });
 }

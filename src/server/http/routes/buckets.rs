@@ -108,7 +108,7 @@ pub(super) struct Page {
 struct Record {
     key: String,
     value: String,
-    /// `hash`, `set`, `list`, `zset` or `stream` if the value is the JSON text of one.
+    /// `hash`, `set`, `list`, `zset`, `stream` or `ReJSON-RL` if the value is the JSON text of one.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
     /// The elements of a collection that `summarize` has left out.

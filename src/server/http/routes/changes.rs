@@ -117,7 +117,7 @@ struct ChangeEvent {
 struct KeyState {
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<String>,
-    /// `hash`, `set`, `list`, `zset` or `stream` if the value is the JSON text of one.
+    /// `hash`, `set`, `list`, `zset`, `stream` or `ReJSON-RL` if the value is the JSON text of one.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
     /// The elements of a large collection. Its value is `null`; read it from `/v1/part`.

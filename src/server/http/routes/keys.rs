@@ -94,6 +94,8 @@ enum ValueType {
     List,
     Zset,
     Stream,
+    #[serde(rename = "ReJSON-RL")]
+    Json,
 }
 
 #[derive(Debug, Serialize, Deserialize, IntoParams)]
@@ -137,7 +139,7 @@ struct Octets(Vec<u8>);
 struct Siblings {
     /// The winner first.
     values: Vec<String>,
-    /// `hash`, `set`, `list`, `zset` or `stream` if the winner is the JSON text of one.
+    /// `hash`, `set`, `list`, `zset`, `stream` or `ReJSON-RL` if the winner is such JSON text.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
     /// The type of each value, if any besides the winner is not a `string`.
@@ -253,7 +255,7 @@ struct Written {
                 ("Peerage-Siblings" = u64, description = "The number of values, if above 1"),
                 ("Peerage-Expires-Ms" = u64, description = "The expiry in Unix milliseconds"),
                 ("Peerage-Type" = String,
-                    description = "`hash`, `set`, `list`, `zset` or `stream`: the value is JSON"))),
+                    description = "The type of a collection or a document: the value is JSON"))),
         (status = 304, description = "The key has not changed")))]
 pub(super) async fn get(
     caller: Caller,

@@ -25,6 +25,7 @@ pub(super) struct Converter<'a, W> {
     out: FileWriter<W>,
     /// Whether the file so far has a field with a TTL.
     has_field_ttls: bool,
+    has_documents: bool,
     /// The collection whose next part is due, with its bytes so far.
     open: Option<(ValueWriter, File)>,
     counts: Counts,
@@ -54,6 +55,7 @@ impl<'a, W: Write> Converter<'a, W> {
             contents,
             out,
             has_field_ttls: false,
+            has_documents: false,
             open: None,
             counts: Counts::default(),
         })
@@ -137,6 +139,12 @@ impl<'a, W: Write> Converter<'a, W> {
         if value.has_field_ttls() && !std::mem::replace(&mut self.has_field_ttls, true) {
             (export.warn)(&format!(
                 "the hash {} has fields with TTLs, so only Redis 7.4 or later can load the file",
+                printable_cut(key, 200)
+            ));
+        }
+        if kind == Kind::Json && !std::mem::replace(&mut self.has_documents, true) {
+            (export.warn)(&format!(
+                "{} is a JSON document, so only a Redis with the JSON module can load the file",
                 printable_cut(key, 200)
             ));
         }

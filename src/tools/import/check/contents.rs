@@ -6,7 +6,7 @@ use std::hash::Hash;
 use bytes::Bytes;
 use peerage_client::{Answer, Call};
 use peerage_core::api::collection::{Kind, Score};
-use peerage_core::redis::rdb;
+use peerage_core::redis::{json, rdb};
 use serde::Deserialize;
 use serde_json::from_slice;
 
@@ -106,6 +106,8 @@ impl Contents {
             }
         } else if kind == Kind::Stream {
             self.add_stream(from_slice(text)?);
+        } else if kind == Kind::Json {
+            self.add(json::canonical(text).map_err(serde::de::Error::custom)?);
         } else {
             self.add(text);
         }

@@ -70,15 +70,22 @@ fn no_claimed_length_is_allocated() {
 
 #[test]
 fn reading_goes_on_after_keys_that_cannot_be_copied() {
-    let module = b"\x07\x01m\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x05\x05\x02{}\x00";
+    let module = b"\x07\x01m\x81\x45\xe2\x52\x38\xdf\x91\x2c\x00\x02\x05\x05\x02{}\x00";
+    let other = b"\x07\x01b\x81\x30\x16\xe5\xa2\x89\xbe\xf8\x04\x02\x05\x00";
+    let document = b"\x07\x01j\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x00";
+    let older = b"\x07\x01o\x81\x45\xe2\x52\x38\xdf\x91\x2c\x02\x05\xc0\x07\x02\x00\x00";
     let expired = b"\xfc\x01\0\0\0\0\0\0\0\0\x01e\x01v";
-    let start = [&b"REDIS0009"[..], module, expired, b"\0\x01s\x80\x01\0\0\x01"].concat();
+    let modules = [&module[..], other, document, older].concat();
+    let start = [&b"REDIS0009"[..], &modules, expired, b"\0\x01s\x80\x01\0\0\x01"].concat();
     let old_scores: &[u8] = b"\x03\x01z\x02\x01a\x031.5\x01b\xff\xff\0\0\0\0\0\0\0\0";
     let long = io::repeat(0).take((1 << 24) + 1);
     assert_eq!(
         read(Cursor::new(start).chain(long).chain(old_scores)).unwrap(),
         [
-            "m: its type ReJSON-RL belongs to a Redis module",
+            "m: version 0 of the type ReJSON-RL is not supported",
+            "b: its type MBbloom-- belongs to a Redis module",
+            "j={}",
+            "o=7",
             "s: it has a string of more than 16777216 bytes",
             r#"z={"a":"1.5","b":"-inf"}"#
         ]

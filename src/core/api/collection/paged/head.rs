@@ -140,7 +140,7 @@ impl Head {
     pub fn decode(kind: Kind, payload: &[u8]) -> Option<Self> {
         let (summary, rest) =
             Summary::split(kind, payload).unwrap_or((Summary::default(), payload));
-        let rest = rest.strip_prefix(&MARKER).filter(|_| kind != Kind::String)?;
+        let rest = rest.strip_prefix(&MARKER).filter(|_| kind.has_elements())?;
         Self::decode_fields(rest, summary)
     }
 

@@ -36,14 +36,14 @@ fn serialize(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
         return Err(aborted(reason).into());
     }
     meter.spend(bytes as u64 / 8)?;
-    let inline = if kind == Kind::String {
-        keyspace.string(&key)?.unwrap_or_default()
-    } else {
+    let inline = if kind.has_elements() {
         keyspace.open(&key, kind, |collection| {
             let trees = (0..=stream::PENDING_BY_CONSUMER.0).map(Tree);
             meter.spend(PAIR_STEPS * trees.map(|tree| collection.len(tree) as u64).sum::<u64>())?;
             Ok(collection.inline()?)
         })?
+    } else {
+        keyspace.payload(&key, kind)?.unwrap_or_default()
     };
     Ok(Value::Bulk(dump::of_value(kind, &inline)))
 }

@@ -33,7 +33,7 @@ fn object(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
 /// The name that Redis has for the layout that is most like ours.
 fn encoding(stored: &Stored) -> &'static str {
     match stored.kind() {
-        Kind::String => "raw",
+        Kind::String | Kind::Json => "raw",
         Kind::Hash | Kind::Set if stored.has_pages() => "hashtable",
         Kind::List if stored.has_pages() => "quicklist",
         Kind::SortedSet if stored.has_pages() => "skiplist",

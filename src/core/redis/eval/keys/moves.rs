@@ -3,7 +3,6 @@
 //! Only the layout says where a key of that database lies. So the destination is found when the
 //! command runs, like a key that a script has not declared, and is held to the user's scope then.
 
-use crate::api::collection::Kind;
 use crate::api::{Fault, databases};
 use crate::hash::{BucketId, Key};
 use crate::redis::commands::Command;
@@ -62,7 +61,7 @@ fn destination(
         };
     };
     // A script without keys thereby goes on to a leader.
-    let length = keyspace.get(from).filter(|it| it.kind() == Kind::String).map_or(0, Stored::bytes);
+    let length = keyspace.get(from).filter(|it| !it.kind().has_elements()).map_or(0, Stored::bytes);
     let Some(find) = keyspace.buckets else {
         return Err(aborted(String::from("only a consensus log can reach another database")).into());
     };

@@ -137,6 +137,7 @@ fn name_of(command: &'static str, kind: Kind) -> Option<&'static str> {
         "zincrby" => "zincr",
         "geoadd" => "zadd",
         "georadius" | "georadiusbymember" => "georadiusstore",
+        "json.forget" => "json.del",
         "sort" => "sortstore",
         "bzpopmin" => "zpopmin",
         "bzpopmax" => "zpopmax",

@@ -423,9 +423,29 @@ impl<'k> Keyspace<'k> {
 
     /// The value of a key, which must be a string if it exists.
     pub(in crate::redis) fn string(&mut self, key: &Key) -> Result<Option<Bytes>, Rejection> {
+        self.payload(key, Kind::String)
+    }
+
+    /// The text of a key, which must be a JSON document if it exists.
+    pub(super) fn document(&mut self, key: &Key) -> Result<Option<Bytes>, Rejection> {
+        self.payload(key, Kind::Json)
+    }
+
+    /// Changes the text of a JSON document and keeps its expiry, or deletes it.
+    pub(super) fn set_document(&mut self, key: &Key, text: Option<Bytes>) {
+        let expiry_ms = self.expiry_ms(key);
+        self.note(key, Edit::Elements);
+        let state = self.state(key);
+        state.was_set |= text.is_some();
+        state.stored = text.map(|it| Stored { data: Data::Payload(Kind::Json, it), expiry_ms });
+        state.change = Change::Value;
+    }
+
+    /// The value of a key, which must have this kind without elements if it exists.
+    pub(super) fn payload(&mut self, key: &Key, kind: Kind) -> Result<Option<Bytes>, Rejection> {
         match self.get(key).map(|stored| &stored.data) {
             None => Ok(None),
-            Some(Data::Payload(Kind::String, payload)) => Ok(Some(payload.clone())),
+            Some(Data::Payload(found, payload)) if *found == kind => Ok(Some(payload.clone())),
             Some(Data::Payload(..) | Data::Open(_)) => Err(Rejection::WrongType),
         }
     }
@@ -537,10 +557,10 @@ impl<'k> Keyspace<'k> {
     pub(super) fn duplicate(&mut self, key: &Key) -> Result<Option<Stored>, Refusal> {
         let Some(stored) = self.get(key) else { return Ok(None) };
         let (kind, bytes, expiry_ms) = (stored.kind(), stored.bytes(), stored.expiry_ms);
-        let page_bytes = self.environment.page_bytes.filter(|_| kind != Kind::String);
+        let page_bytes = self.environment.page_bytes.filter(|_| kind.has_elements());
         self.check_copy(key)?;
         // A collection may have about as many members as bytes.
-        self.meter.spend(if kind == Kind::String { 0 } else { bytes as u64 / 2 })?;
+        self.meter.spend(if kind.has_elements() { bytes as u64 / 2 } else { 0 })?;
         self.meter.spend_on(bytes)?;
         let Some(page_bytes) = page_bytes else {
             self.check_length(bytes)?;
@@ -587,7 +607,7 @@ impl<'k> Keyspace<'k> {
         self.set(key, Stored { data: Data::Payload(kind, payload), expiry_ms });
     }
 
-    /// Stores a string or the inline form of a collection, which gets pages if it needs them.
+    /// Stores a string, a document or the inline form of a collection, which may get pages.
     pub(super) fn set_inline(
         &mut self,
         key: &Key,
@@ -595,7 +615,7 @@ impl<'k> Keyspace<'k> {
         inline: Bytes,
         expiry_ms: u64,
     ) -> Result<(), Fault> {
-        let page_bytes = self.environment.page_bytes.filter(|_| kind != Kind::String);
+        let page_bytes = self.environment.page_bytes.filter(|_| kind.has_elements());
         let data = if let Some(page_bytes) = page_bytes {
             Data::Open(Box::new(Paged::open(kind, inline, page_bytes).into_new()))
         } else {

@@ -22,7 +22,7 @@ pub(crate) struct Stored {
 
 #[derive(Clone, Debug)]
 pub(in crate::redis::eval) enum Data {
-    /// A string, or a collection that no command has looked into.
+    /// A string, a document, or a collection that no command has looked into.
     Payload(Kind, Bytes),
     Open(Box<Paged>),
 }

@@ -32,7 +32,7 @@ fn put_length(out: &mut Vec<u8>, length: usize) {
     put_number(out, length as u64);
 }
 
-fn put_number(out: &mut Vec<u8>, number: u64) {
+pub(super) fn put_number(out: &mut Vec<u8>, number: u64) {
     let bytes = number.to_be_bytes();
     let (first, rest) = match number {
         0..0x40 => (bytes[7], 8),

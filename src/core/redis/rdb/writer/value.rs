@@ -14,6 +14,7 @@ use super::{put_number, put_string};
 use crate::api::Fault;
 use crate::api::collection::sorted_set::{BY_SCORE, Member};
 use crate::api::collection::{Kind, Trees, hash, list, members};
+use crate::redis::rdb::document;
 use crate::redis::whole;
 
 #[derive(Debug)]
@@ -50,6 +51,7 @@ impl ValueWriter {
             Kind::Hash if self.has_field_ttls => 24,
             Kind::Hash => 4,
             Kind::SortedSet => 5,
+            Kind::Json => 7,
             Kind::Stream => 19,
         }
     }
@@ -66,21 +68,22 @@ impl ValueWriter {
         self.stream.dialect.matters
     }
 
-    /// Adds a whole string, or the JSON text of the next part of a collection.
+    /// Adds a whole string or document, or the JSON text of the next part of a collection.
     pub fn add_shown(&mut self, shown: &[u8]) -> Result<(), Fault> {
         if self.kind == Kind::String {
             self.draft.put(|out| put_string(out, shown));
-        } else if !matches!(shown, b"[]" | b"{}") {
+        } else if self.kind == Kind::Json || !matches!(shown, b"[]" | b"{}") {
             self.add(&whole::parse(self.kind, shown, usize::MAX)?);
         }
         Ok(())
     }
 
-    /// Adds a whole string, or the inline form of the next part of a collection.
+    /// Adds a whole string or document, or the inline form of the next part of a collection.
     pub(crate) fn add(&mut self, inline: &Bytes) {
         let Self { kind, has_field_ttls, draft, elements, stream } = self;
         match *kind {
             Kind::String => draft.put(|out| put_string(out, inline)),
+            Kind::Json => draft.put(|out| document::put(out, inline)),
             Kind::Hash if *has_field_ttls => {
                 for (name, (value, expiry_ms)) in hash::fields(inline) {
                     draft.add(elements, |out| {
@@ -120,7 +123,7 @@ impl ValueWriter {
 
     /// Whether Redis would have no key for it.
     pub fn is_empty(&self) -> bool {
-        self.elements.items == 0 && !matches!(self.kind, Kind::String | Kind::Stream)
+        self.elements.items == 0 && self.kind.has_elements() && self.kind != Kind::Stream
     }
 
     /// Hands over the bytes that were made since the last call.
@@ -132,7 +135,7 @@ impl ValueWriter {
     pub fn finish(mut self) -> (Vec<u8>, Vec<Range<usize>>) {
         if self.kind == Kind::Stream {
             self.stream.finish(&mut self.draft);
-        } else if self.kind != Kind::String {
+        } else if self.kind.has_elements() {
             if self.has_field_ttls {
                 // The number before each field counts from this time, at which it is 1.
                 self.draft.put(|out| out.extend(1_u64.to_le_bytes()));

@@ -27,7 +27,7 @@ impl Writer<'_> {
         self.raw(r#"{"ok":true,"value":"#);
         self.bytes(&value);
         self.kind(Some(winner));
-        if Kind::of(winner) != Kind::String {
+        if Kind::of(winner).has_elements() {
             let paged =
                 Paged::open(Kind::of(winner), winner.payload.clone(), COLLECTION_PAGE_BYTES);
             self.number("length", check::length(paged.len(paged.element_tree())));

@@ -55,6 +55,9 @@ impl Parser<'_> {
         let missing = |what: &str| bad(format!("Missing {what}"));
         let key = self.required_key()?;
         let kind = collection::kind(self.fields).ok_or_else(|| missing("type or collection"))?;
+        if !kind.has_elements() {
+            return Err(super::not_supported("a JSON document in parts", "send it with SET"));
+        }
         let is_cancelled = self.fields.flag(Field::Cancel)?;
         let id = self.fields.text(Field::Upload)?.ok_or_else(|| missing("upload"))?;
         let number = self.fields.count(Field::Part)?.ok_or_else(|| missing("part"))?;

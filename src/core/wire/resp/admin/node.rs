@@ -151,8 +151,22 @@ pub(in crate::wire::resp) fn put_hello(writer: &mut Writer<'_>, mode: &str, fact
     let is_secondary = Roles::of(facts).is_some_and(|roles| !roles.is_primary());
     put_pair(writer, "role", if is_secondary { "replica" } else { "master" });
     writer.bulk(b"modules");
-    writer.array(0);
+    put_modules(writer);
     put_pair(writer, "peerage_version", env!("CARGO_PKG_VERSION"));
+}
+
+/// The modules of Redis whose commands are built in. Libraries look for them by name and version.
+pub(in crate::wire::resp) fn put_modules(writer: &mut Writer<'_>) {
+    /// Version 2.8.0, which accompanies Redis 7.4.
+    const JSON_VERSION: u64 = 20_800;
+    writer.array(1);
+    writer.map(4);
+    put_pair(writer, "name", "ReJSON");
+    writer.bulk(b"ver");
+    writer.number(JSON_VERSION);
+    put_pair(writer, "path", "");
+    writer.bulk(b"args");
+    writer.array(0);
 }
 
 pub(in crate::wire::resp) fn put_pair(writer: &mut Writer<'_>, name: &str, value: &str) {

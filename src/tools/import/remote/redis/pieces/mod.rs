@@ -107,6 +107,10 @@ impl Pieces<'_> {
                 self.members(Kind::SortedSet, ["ZCARD", "ZSCAN"], &mut text).map(|()| None)?,
             ),
             b"stream" => (Kind::Stream, self.stream(&mut text)?),
+            name if name == Kind::Json.name().as_bytes() => {
+                let why = "the server has no room for a reply with the whole JSON document";
+                return Err(Halt::LeftOut(format!("{why}; {REMEDY}")));
+            }
             other => {
                 return Err(Halt::LeftOut(format!(
                     "Peerage has no type {}",
