@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Applications written for Redis, unmodified, on three nodes: Django's cache and sessions,
-# django-redis, redis-py's Lock and pipeline, Celery's result backend, Flask-Session, connect-redis,
-# Keyv and redis-cli --stat. The versions are pinned in libraries/.
+# django-redis, redis-py's Lock, pipeline and JSON, Celery's result backend, Flask-Session,
+# connect-redis, Keyv and redis-cli --stat. The versions are pinned in libraries/.
 #
 #   tests/clients/libraries.sh [SERVE OPTION ...]      for example --mode primary-secondary
 set -euo pipefail

@@ -382,6 +382,15 @@ class Console(ConsoleCase):
         self.submit("#delete", outcome="deleted")
         self.assertEqual(client.exists("doc"), 0)
 
+    def test_a_json_document_is_edited_as_text_and_keeps_its_type(self):
+        client = self.redis(db=2)
+        client.json().set("product", "$", {"stock": 5})
+        self.open_key("product", "db2")
+        self.see("pre", '"stock": 5')
+        self.submit("#edit", '{"stock": 4}', outcome="saved")
+        self.assertEqual(client.json().get("product", "$.stock"), [4])
+        client.delete("product")
+
     def test_the_elements_of_every_type_are_added_edited_and_removed(self):
         client, every_byte = self.redis(db=2), bytes(range(256))
         client.hset("hash", mapping={"10": "a", "9": "b", every_byte: every_byte})

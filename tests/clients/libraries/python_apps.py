@@ -143,6 +143,18 @@ class RedisPy(unittest.TestCase):
         on_every_node(count)
         self.assertEqual(redis.Redis(port=PORTS[2]).get("balance"), b"30")
 
+    def test_a_json_document_is_changed_in_parts_through_every_node(self):
+        for protocol in (2, 3):
+            options = {"protocol": protocol, "decode_responses": True}
+            one, two, three = (redis.from_url(url(node), **options).json() for node in range(3))
+            product = {"id": 9007199254740993, "stock": 5, "tags": [], "sizes": []}
+            one.set("product", "$", product)
+            self.assertEqual(two.numincrby("product", "$.stock", -1), [4])
+            self.assertEqual(three.arrappend("product", "$.tags", "sale"), [1])
+            one.merge("product", "$", {"price": 20})
+            expected = {**product, "stock": 4, "tags": ["sale"], "price": 20}
+            self.assertEqual(list(two.get("product").items()), list(expected.items()))
+
 
 class CeleryResults(unittest.TestCase):
     @staticmethod
