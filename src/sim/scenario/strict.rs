@@ -46,6 +46,7 @@ pub(crate) enum CommandKind {
     Watch,
     Abort,
     Retry,
+    Json,
 }
 
 /// A set of those kinds.
@@ -66,7 +67,7 @@ impl CommandKind {
 
 impl CommandKinds {
     /// The names in scenario files and on the command line, in the order of the kinds.
-    pub const NAMES: [&str; 18] = [
+    pub const NAMES: [&str; 19] = [
         "get",
         "set",
         "del",
@@ -85,6 +86,7 @@ impl CommandKinds {
         "watch",
         "abort",
         "retry",
+        "json",
     ];
     const ALL: Self = Self((1 << Self::NAMES.len()) - 1);
 

@@ -56,6 +56,7 @@ impl Grammar {
             "sorted-set" => &["ZADD key score member score member score member score member"],
             "geo" => &["GEOADD key 1 latitude 1 2 latitude 2 longitude latitude member"],
             "hyperloglog" => &["PFADD key element element"],
+            "json" => &["JSON.SET key $ document"],
             "stream" => &[
                 "XGROUP CREATE key group 0 MKSTREAM",
                 "XADD key 1-* field value",
@@ -115,6 +116,13 @@ impl Grammar {
                 self.last_value += 1;
                 return self.last_value.to_string();
             }
+            "json" => return self.argument("value"),
+            "text" => return format!("\"{}\"", self.argument("value")),
+            "document" => {
+                let value = self.argument("value");
+                return format!(r#"{{"n":{value},"a":[{value},1],"s":"{value}","b":true}}"#);
+            }
+            "path" => "$.* $.* $..* $.n $.a $.new $.a[0] .n .a .s",
             "old" => return (self.last_value - self.random.random_range(1..4)).to_string(),
             "seconds" | "milliseconds" | "unix-time-seconds" | "unix-time-milliseconds" => {
                 return self.expiry(placeholder).to_string();
@@ -122,7 +130,7 @@ impl Grammar {
             "payload" => return PAYLOADS[self.random.random_range(0..PAYLOADS.len())].to_owned(),
             "field" | "member" | "member1" | "member2" | "element" | "pivot" | "score"
             | "increment" | "decrement" | "weight" | "longitude" | "latitude" => "1 2 3 4 5",
-            "count" | "limit" | "length" | "rank" | "consumer" => "1 2 3",
+            "count" | "factor" | "limit" | "length" | "rank" | "consumer" => "1 2 3",
             "start" | "index" => "0 0 1 2 -2",
             "stop" | "end" => "-1 -1 -2 1 3",
             "offset" => "0 1 2 7",

@@ -11,13 +11,6 @@ const NOT_DRAWN: &[(&str, &str)] = &[
         "discard eval eval_ro evalsha evalsha_ro exec fcall fcall_ro function kv.bucket \
          kv.consistency kv.id multi script select",
     ),
-    (
-        "the grammar has no paths and no documents",
-        "json.arrappend json.arrindex json.arrinsert json.arrlen json.arrpop json.arrtrim \
-         json.clear json.debug json.del json.forget json.get json.merge json.mget json.mset \
-         json.numincrby json.nummultby json.objkeys json.objlen json.resp json.set json.strappend \
-         json.strlen json.toggle json.type",
-    ),
     ("they need two requests on one connection, which SP1 and K1 check", "unwatch watch"),
     (
         "they visit all keys of a database, and not at one instant",
@@ -66,6 +59,13 @@ const FORMS: &[(&str, &str)] = &[
         "key [FNX|FXX] PX milliseconds FIELDS 2 field value field value / \
          key [KEEPTTL] FIELDS 1 field value / key PXAT 1 FIELDS 1 field value",
     ),
+    ("json.set", "key $ document [NX|XX] / key path json [NX|XX]"),
+    ("json.merge", "key path json / key $ document"),
+    ("json.mset", "key $ document key $ document / key $ document key path json"),
+    ("json.mget", "key key path"),
+    ("json.get", "key [path] [path]"),
+    ("json.strappend", "key path text"),
+    ("json.debug", "MEMORY key [path]"),
     ("delex", "key [IFEQ|IFNE old]"),
     ("msetex", "2 key value key value [NX|XX] [PX milliseconds] / 1 key value KEEPTTL"),
     ("increx", "key [BYINT increment] [UBOUND old] [SATURATE] [PX milliseconds [ENX]]"),

@@ -1,10 +1,10 @@
-//! What one Redis server does to its keys and strings. It shares no code with the server.
+//! What one Redis server does to its keys, strings and JSON documents.
 //!
 //! A command is its line, such as `SET a 7 NX`, and a reply is written as in `replies`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::replies::{NO_KEY, OK, SOME_TTL, WRONG_TYPE, flag, list, or_nil};
+use super::replies::{NO_DOCUMENT, NO_KEY, OK, SOME_TTL, WRONG_TYPE, flag, list, or_nil};
 use crate::oracle::order::Span;
 
 /// The key that stands for the destination of `MOVE`, in another database.
@@ -24,6 +24,8 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
     Text(String),
+    /// A JSON document, which is a number.
+    Document(String),
     List(Vec<String>),
     Set(BTreeSet<String>),
     Hash(BTreeMap<String, u64>),
@@ -133,15 +135,34 @@ impl Keyspace {
                 if *name == "MSET" { OK.into() } else { flag(true) }
             }
             ["INCR", key] => {
-                let sum = match self.text(key)? {
-                    Some(old) if old == UNSEEN => old,
-                    old => (old.as_deref().map_or(0, parse) + 1).to_string(),
-                };
+                let sum = incremented(self.text(key)?.as_deref().unwrap_or("0"));
                 self.set(key, &sum, self.ttl(key));
                 sum
             }
+            [name, key, rest @ ..] if name.starts_with("JSON.") => {
+                self.run_on_document(name, key, rest)?
+            }
             _ => self.run_on_collections(words)?,
         })
+    }
+
+    fn run_on_document(&mut self, name: &str, key: &str, arguments: &[&str]) -> Answer {
+        let old = match self.value(key) {
+            None => None,
+            Some(Value::Document(number)) => Some(number.clone()),
+            Some(_) => return Err(WRONG_TYPE),
+        };
+        let (number, reply) = match (name, arguments) {
+            ("JSON.GET", []) => return Ok(or_nil(old)),
+            ("JSON.SET", ["$", number]) => (String::from(*number), OK.into()),
+            ("JSON.NUMINCRBY", [".", _one]) => {
+                let sum = incremented(&old.ok_or(NO_DOCUMENT)?);
+                (sum.clone(), sum)
+            }
+            _ => unreachable!("no workload sends {name} with {arguments:?}"),
+        };
+        self.0.insert(key.into(), Entry { value: Value::Document(number), ttl: self.ttl(key) });
+        Ok(reply)
     }
 
     pub(super) fn value(&self, key: &str) -> Option<&Value> {
@@ -178,6 +199,10 @@ impl Keyspace {
         });
         if self.0.is_empty() { "no key".into() } else { entries.collect::<Vec<_>>().join(", ") }
     }
+}
+
+fn incremented(number: &str) -> String {
+    if number == UNSEEN { UNSEEN.into() } else { (parse(number) + 1).to_string() }
 }
 
 pub(super) fn parse(word: &str) -> u64 {

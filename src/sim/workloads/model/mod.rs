@@ -216,7 +216,7 @@ pub(super) fn is_read(line: &str) -> bool {
     let name = name_of(line);
     matches!(name, "GET" | "MGET" | "EXISTS" | "TTL" | "PTTL" | "KEYS" | "DBSIZE" | "WATCH")
         || matches!(name, "LRANGE" | "SMEMBERS" | "SUNION" | "HVALS" | "HGETALL" | "ZRANGE")
-        || matches!(name, "XRANGE" | "XREAD")
+        || matches!(name, "XRANGE" | "XREAD" | "JSON.GET")
 }
 
 /// Whether a command with this reply has written nothing.

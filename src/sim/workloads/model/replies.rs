@@ -5,6 +5,7 @@ use crate::clients::resp::replies::Reply;
 
 pub(crate) const WRONG_TYPE: &str = "WRONGTYPE";
 pub(super) const NO_KEY: &str = "ERR no such key";
+pub(super) const NO_DOCUMENT: &str = "ERR could not perform this operation on a key";
 pub(super) const OLD_ID: &str = "ERR The ID specified in XADD is equal or smaller";
 pub(super) const OK: &str = "OK";
 pub(super) const NIL: &str = "nil";
@@ -13,7 +14,7 @@ pub(super) const SOME_TTL: &str = "a TTL";
 
 /// The short form of an error, if that is the result of a command and not a failure of the cluster.
 pub(crate) fn as_result(error: &str) -> Option<&'static str> {
-    [WRONG_TYPE, NO_KEY, OLD_ID].into_iter().find(|it| error.starts_with(it))
+    [WRONG_TYPE, NO_KEY, NO_DOCUMENT, OLD_ID].into_iter().find(|it| error.starts_with(it))
 }
 
 /// A server's reply to a command, as the model would write it.

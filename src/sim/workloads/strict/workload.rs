@@ -19,7 +19,7 @@ pub(super) const VALUE_STEP: u64 = 1_000;
 /// The kinds that read and those that write, each with its weight.
 const READS: [(Kind, u32); 4] =
     [(Kind::Get, 10), (Kind::Mget, 7), (Kind::Keys, 2), (Kind::Dbsize, 2)];
-const WRITES: [(Kind, u32); 9] = [
+const WRITES: [(Kind, u32); 10] = [
     (Kind::Set, 12),
     (Kind::Del, 3),
     (Kind::Incr, 4),
@@ -29,6 +29,7 @@ const WRITES: [(Kind, u32); 9] = [
     (Kind::Rename, 1),
     (Kind::Ttl, 5),
     (Kind::Flush, 1),
+    (Kind::Json, 3),
 ];
 
 #[derive(Debug)]
@@ -161,6 +162,9 @@ impl Workload {
             (Kind::Ttl, 4 | 5) => format!("PEXPIRE {key} {}", self.ttl_ms()),
             (Kind::Ttl, 6) => format!("PERSIST {key}"),
             (Kind::Ttl, _) => format!("PTTL {key}"),
+            (Kind::Json, 0..4) => format!("JSON.SET {key} $ {value}"),
+            (Kind::Json, 4 | 5) => format!("JSON.NUMINCRBY {key} . 1"),
+            (Kind::Json, _) => format!("JSON.GET {key}"),
             (Kind::Keys, _) => String::from("KEYS *"),
             (Kind::Dbsize, _) => String::from("DBSIZE"),
             (Kind::Flush, _) => String::from("FLUSHDB"),
