@@ -59,6 +59,13 @@ const FORMS: &[(&str, &str)] = &[
         "key [FNX|FXX] PX milliseconds FIELDS 2 field value field value / \
          key [KEEPTTL] FIELDS 1 field value / key PXAT 1 FIELDS 1 field value",
     ),
+    ("json.set", "key $ document [NX|XX] / key path json [NX|XX]"),
+    ("json.merge", "key path json / key $ document"),
+    ("json.mset", "key $ document key $ document / key $ document key path json"),
+    ("json.mget", "key key path"),
+    ("json.get", "key [path] [path]"),
+    ("json.strappend", "key path text"),
+    ("json.debug", "MEMORY key [path]"),
     ("delex", "key [IFEQ|IFNE old]"),
     ("msetex", "2 key value key value [NX|XX] [PX milliseconds] / 1 key value KEEPTTL"),
     ("increx", "key [BYINT increment] [UBOUND old] [SATURATE] [PX milliseconds [ENX]]"),
