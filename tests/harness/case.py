@@ -1,12 +1,16 @@
 """The base class of the Python tests, and their common settings."""
 
+import contextlib
+import os
 import socket
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
 
+from .connection import Connection
 from .node import Node, form, wait_healthy
+from .ports import free_port
 from .process import PEERAGE, cli
 
 ROLES = ("read", "write", "admin")
@@ -68,6 +72,21 @@ class Case(unittest.TestCase):
             command = [PEERAGE, "token", "create", role, "--role", role, *flags]
             tokens[role] = subprocess.check_output(command, stderr=subprocess.DEVNULL, text=True)
         return flags, {role: token.strip() for role, token in tokens.items()}
+
+    @contextlib.contextmanager
+    def new_redis(self, file):
+        """Runs $REDIS_NEW on an RDB file, and yields a connection and its port."""
+        port = free_port()
+        command = [os.environ["REDIS_NEW"], "--bind", "127.0.0.1", "--port", str(port)]
+        command += ["--dir", file.parent, "--dbfilename", file.name]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
+            try:
+                while "Ready to accept" not in (line := server.stdout.readline()):
+                    self.assertTrue(line, "Redis has exited")
+                with Connection(port) as connection:
+                    yield connection, port
+            finally:
+                server.kill()
 
 
 #: These flags leave a megabyte for keys.

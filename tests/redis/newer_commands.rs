@@ -86,6 +86,7 @@ const STREAMS: &str = "\
     (XDELEX @(x|x|x|none)|XACKDEL @x (g|g|h|none)) (ACKED|DELREF|KEEPREF|ACKED ACKED|) \
         IDS (2|2|2|2|1|3|0) 1-(0|1|2|3) 1-(1|2|4|5)
     XTRIM @x (MAXLEN (0|2|5)|MINID 1-(2|6)) (ACKED|ACKED|DELREF|KEEPREF|ACKED DELREF)
+    XCFGSET @(x|x|none) (IDMP-DURATION (1|86400|0|x)|) (IDMP-MAXSIZE (1|10000|10001)|FOO 1|)
     (XRANGE @x - +|XPENDING @x (g|h)|XACK @x (g|h) 1-(0|1|2) 1-(3|4))";
 
 const SHARD_CHANNELS: &str = "\

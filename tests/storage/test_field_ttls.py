@@ -4,14 +4,12 @@
 names a Redis 7.4 or later, with which dumps and RDB files are exchanged.
 """
 
-import contextlib
 import json
 import os
-import subprocess
 import time
 import unittest
 
-from harness import Connection, ErrorReply, free_port, wait_for
+from harness import ErrorReply, wait_for
 from harness.case import Case
 
 LATER_MS = 4_000_000_000_123
@@ -236,23 +234,9 @@ class Limits(Case):
 
 @unittest.skipUnless("REDIS_NEW" in os.environ, "it needs $REDIS_NEW")
 class WithRedis(Case):
-    @contextlib.contextmanager
-    def redis(self, file):
-        port = free_port()
-        command = [os.environ["REDIS_NEW"], "--bind", "127.0.0.1", "--port", str(port)]
-        command += ["--dir", file.parent, "--dbfilename", file.name]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
-            try:
-                while "Ready to accept" not in (line := server.stdout.readline()):
-                    self.assertTrue(line, "Redis has exited")
-                with Connection(port) as connection:
-                    yield connection, port
-            finally:
-                server.kill()
-
     def test_the_ttls_come_from_redis_and_return_to_it(self):
         [node], file = self.cluster(1, "--value-bytes-max", "32KiB"), self.folder / "back.rdb"
-        with self.redis(self.folder / "none.rdb") as (source, port):
+        with self.new_redis(self.folder / "none.rdb") as (source, port):
             fill_lasting(source)
             source.call("PERSIST", "large:all")
             expected = contents(source)
@@ -260,13 +244,13 @@ class WithRedis(Case):
         with node.connect() as client:
             self.assertTrue(contents(client) == expected)
         self.assertIn("only Redis 7.4 or later", node.cli("export", file, "--rdb"))
-        with self.redis(file) as (redis, _):
+        with self.new_redis(file) as (redis, _):
             self.assertTrue(contents(redis) == expected)
 
     def test_redis_expires_the_fields_of_a_dump(self):
         [node] = self.cluster(1)
         as_numbers = "return {redis.call('dump', KEYS[1]):byte(1, -1)}"
-        with node.connect() as client, self.redis(self.folder / "none.rdb") as (redis, _):
+        with node.connect() as client, self.new_redis(self.folder / "none.rdb") as (redis, _):
             client.call("HSET", "k", "name", "Ada")
             fill(client, "k", ["code"], "PX", 1_000)
             expected = contents(client)

@@ -84,9 +84,10 @@ impl Reader<'_, '_> {
     /// A stream of these entries. It has no groups: with part of their pending entries they would
     /// skip the others unnoticed.
     fn stream_of(&mut self, entries: Vec<Pair>) -> Result<Bytes, Miss> {
-        let (mut stored, _) =
+        let (stored, _) =
             self.paged.salvage(self.source, METADATA, (SalvageCursor::default(), self.bytes))?;
-        let mut metadata = Metadata::decode(&stored.pop().unwrap_or_default().1);
+        let pair = stored.into_iter().find(|(key, _)| key.is_empty());
+        let mut metadata = Metadata::decode(&pair.unwrap_or_default().1);
         metadata.last_id =
             entries.last().map_or(Id::MIN, |(key, _)| Id::of_key(key)).max(metadata.last_id);
         metadata.entries_added = metadata.entries_added.max(entries.len() as u64);

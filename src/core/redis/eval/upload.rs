@@ -112,7 +112,7 @@ fn merge_stream_state(
         }
     }
     let old = Metadata::decode(&cursor.get(METADATA, &[])?.unwrap_or_default());
-    let new = Metadata::decode(&part(METADATA).pop().unwrap_or_default().1);
+    let new = Metadata::decode(&part(METADATA).into_iter().next().unwrap_or_default().1);
     let (key, value) = Metadata {
         last_id: old.last_id.max(new.last_id),
         max_deleted_id: old.max_deleted_id.max(new.max_deleted_id),

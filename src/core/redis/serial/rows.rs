@@ -11,6 +11,7 @@ const NOT_DRAWN: &[(&str, &str)] = &[
         "discard eval eval_ro evalsha evalsha_ro exec fcall fcall_ro function kv.bucket \
          kv.consistency kv.id multi script select",
     ),
+    ("it only configures IDMP, which no drawn form of XADD has", "xcfgset"),
     ("they need two requests on one connection, which SP1 and K1 check", "unwatch watch"),
     (
         "they visit all keys of a database, and not at one instant",

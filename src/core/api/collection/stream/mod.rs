@@ -10,13 +10,15 @@
 //! | tree | key | value |
 //! | --- | --- | --- |
 //! | entries | id | each field and its value, with varint lengths |
-//! | metadata, one pair | empty | last id, highest deleted id, entries ever added |
+//! | metadata, first pair | empty | last id, highest deleted id, entries ever added |
+//! | metadata, other pairs | see `idempotence.rs` | the messages of idempotent producers |
 //! | groups | group | last delivered id, entries read (all ones = unknown) |
 //! | consumers | group, consumer | time last seen |
 //! | pending entries | group, id | time of delivery, number of deliveries, consumer |
 //! | the same, by consumer | group, consumer, id | empty |
 
 mod document;
+pub(crate) mod idempotence;
 
 use std::fmt;
 

@@ -140,7 +140,7 @@ fn name_of(command: &'static str, kind: Kind) -> Option<&'static str> {
         "sort" => "sortstore",
         "bzpopmin" => "zpopmin",
         "bzpopmax" => "zpopmax",
-        "pfcount" | "xack" | "xautoclaim" | "xclaim" | "xreadgroup" => return None,
+        "pfcount" | "xack" | "xautoclaim" | "xcfgset" | "xclaim" | "xreadgroup" => return None,
         _ => command,
     })
 }

@@ -1,5 +1,6 @@
 //! The commands that add, read and delete entries.
 
+use super::idempotence::Producer;
 use super::ids::{self, NewId};
 use super::references::References;
 use super::stream::{Order, Stream, open};
@@ -23,6 +24,7 @@ struct Options {
     limit: Option<u64>,
     needs_stream: bool,
     references: Option<References>,
+    producer: Option<Producer>,
     /// The id of XADD, and the index of its first field.
     entry: Option<(NewId, usize)>,
 }
@@ -43,9 +45,17 @@ pub(super) fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outc
     if new_id == NewId::Exact(Id::MIN) {
         return Err(error("The ID specified in XADD must be greater than 0-0"));
     }
+    let entry = encode_fields(arguments.bytes_from(fields_at));
+    let message = options.producer.as_ref().map(|it| it.message(&entry, &keyspace.meter()));
+    let message = message.transpose()?;
     open(keyspace, &arguments.key(1)?, |stream| {
         if options.needs_stream && !stream.exists() {
             return Ok(Value::Null);
+        }
+        if let Some(message) = message
+            && let Some(id) = stream.entry_of(message)?
+        {
+            return Ok(ids::reply(id));
         }
         let mut metadata = stream.metadata()?;
         if metadata.last_id == Id::MAX {
@@ -56,8 +66,9 @@ pub(super) fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outc
             error("The ID specified in XADD is equal or smaller than the target stream top item")
         })?;
         metadata.entries_added = metadata.entries_added.saturating_add(1);
-        stream.append(metadata.last_id, encode_fields(arguments.bytes_from(fields_at)))?;
+        stream.append(metadata.last_id, entry)?;
         stream.set_metadata(metadata)?;
+        stream.update_messages(message, metadata.last_id)?;
         options.trim(stream)?;
         Ok(ids::reply(metadata.last_id))
     })
@@ -169,16 +180,18 @@ impl Options {
                 return Err(syntax_error());
             } else if arguments.is(index, "nomkstream") {
                 options.needs_stream = true;
-            } else if arguments.is(index, "idmp") || arguments.is(index, "idmpauto") {
-                return Err(error(
-                    "XADD with IDMP or IDMPAUTO is not supported: KV.ID makes a retry idempotent",
-                ));
+            } else if let Some(producer) = Producer::at(arguments, index) {
+                index += producer.words();
+                options.producer = Some(producer.checked(options.producer.as_ref())?);
             } else {
                 options.entry = Some((NewId::parse(arguments.at(index))?, index + 1));
             }
             index += 1;
         }
-        let conflict = if options.threshold.is_none() && options.limit > Some(0) {
+        let has_own_id = options.entry.is_some_and(|(id, _)| id != NewId::Automatic);
+        let conflict = if options.producer.is_some() && has_own_id {
+            "IDMP/IDMPAUTO can be used only with auto-generated IDs"
+        } else if options.threshold.is_none() && options.limit > Some(0) {
             "LIMIT cannot be used without specifying a trimming strategy"
         } else if options.threshold.is_none() && !is_add {
             "XTRIM must be called with a trimming strategy"

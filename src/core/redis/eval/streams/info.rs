@@ -84,6 +84,15 @@ fn whole(stream: &mut Stream<'_, '_>, full_count: Option<usize>) -> Outcome {
         ("entries-added", number(progress.metadata.entries_added)),
         ("recorded-first-entry-id", ids::reply(progress.first_id)),
     ];
+    if let Some(state) = stream.idempotence()? {
+        fields.extend([
+            ("idmp-duration", number(state.duration_seconds)),
+            ("idmp-maxsize", number(state.messages_max)),
+            ("pids-tracked", number(state.producers)),
+            ("iids-tracked", Value::count(stream.message_count())),
+            ("iids-added", number(state.added)),
+        ]);
+    }
     if let Some(count) = full_count {
         let entries = stream.entries(Id::MIN..=Id::MAX, count, Order::Ascending)?;
         fields.push(("entries", Value::Array(stream.replies(&entries)?)));

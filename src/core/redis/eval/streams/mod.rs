@@ -13,12 +13,16 @@
 //! * `BLOCK` in a script or `MULTI` does not wait.
 //! * `XREADGROUP` with `CLAIM` looks at all pending entries of its group. While it blocks, it looks
 //!   again every three seconds.
-//! * `XADD` has no `IDMP` or `IDMPAUTO`; a request id (`KV.ID`) makes its retries idempotent.
+//! * A message of `IDMP` or `IDMPAUTO` expires by the time of its arrival, not by the id of its
+//!   entry. `idempotence.rs` says which copies of a stream lack the messages.
+//! * `XINFO STREAM` has the fields of `IDMP` only once the stream has used it, and never
+//!   `iids-duplicates`. It counts an expired message until an `XADD` has removed it.
 //! * `radix-tree-keys` and `radix-tree-nodes` are derived from the length; there is no such tree.
 
 mod claims;
 mod entries;
 mod groups;
+mod idempotence;
 mod ids;
 mod info;
 mod pending;
@@ -44,13 +48,17 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         "acknowledges entries and deletes them",
     ),
     write("xadd", -5, entries::add).says(
-        "key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [MAXLEN|MINID [=|~] threshold [LIMIT count]] \
-         *|id field value [field value ...]",
+        "key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [IDMPAUTO producer|IDMP producer message-id] \
+         [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...]",
         "appends an entry; returns its id",
     ),
     write("xautoclaim", -6, claims::claim_idle).says(
         "key group consumer min-idle-time start [COUNT count] [JUSTID]",
         "finds idle pending entries and gives them to a consumer",
+    ),
+    write("xcfgset", -2, idempotence::configure).says(
+        "key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]",
+        "sets how long a stream remembers message ids, and how many of each producer",
     ),
     write("xclaim", -6, claims::claim).says(
         "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-ms] [RETRYCOUNT count] \

@@ -22,7 +22,7 @@ use crate::redis::{Refusal, Value};
 const FIELD_STEPS: u64 = 16;
 
 pub(super) struct Stream<'a, 'c> {
-    cursor: &'a mut Cursor<'c>,
+    pub(super) cursor: &'a mut Cursor<'c>,
     meter: Meter,
     pub(super) now_ms: u64,
     is_trimmed: bool,
@@ -276,15 +276,15 @@ impl Stream<'_, '_> {
         self.now_ms.saturating_sub(pending.delivered_ms) >= idle_ms
     }
 
-    fn put(&mut self, tree: Tree, (key, value): Pair) -> Result<(), Fault> {
+    pub(super) fn put(&mut self, tree: Tree, (key, value): Pair) -> Result<(), Fault> {
         self.cursor.insert(tree, key, value).map(drop)
     }
 
     /// The ranks of the keys that start with `prefix`.
-    fn ranks(&mut self, tree: Tree, mut prefix: Vec<u8>) -> Result<Range<usize>, Fault> {
+    pub(super) fn ranks(&mut self, tree: Tree, mut prefix: Vec<u8>) -> Result<Range<usize>, Fault> {
         let start = self.cursor.rank(tree, &prefix)?;
         while prefix.pop_if(|byte| *byte == u8::MAX).is_some() {}
-        *prefix.last_mut().expect("the last byte of a varint is below 128") += 1;
+        *prefix.last_mut().expect("a prefix starts with a varint or a small tag") += 1;
         Ok(start..self.cursor.rank(tree, &prefix)?)
     }
 }
