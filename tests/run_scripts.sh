@@ -21,6 +21,7 @@ table='
 busy    clients/basic_commands.sh
 busy    clients/cluster_clients.sh
 busy    clients/libraries.sh
+busy    clients/documents.sh
 busy    clients/caches.sh
 busy    clients/python.sh
 busy    queues/job_queues.sh

@@ -56,6 +56,11 @@ impl BucketId {
         Self((u32::from_be_bytes([a, b, c, d]) % Self::OWN).max(1))
     }
 
+    /// The id under which a node's search index keeps a document index. No record has it.
+    pub(crate) fn of_document_index(number: u16) -> Self {
+        Self(Self::OWN + u32::from(number))
+    }
+
     /// Whether this is an internal bucket, which nodes use for their own records.
     pub fn is_internal(self) -> bool {
         self.0 >= Self::OWN
@@ -209,6 +214,15 @@ impl Key {
     pub fn at(token: Token, bucket: BucketId, bytes: Bytes) -> Self {
         let [_, mark] = digest_of(bucket, &bytes);
         Self { token, bucket, bytes, mark }
+    }
+
+    /// The same name at the same token in another bucket.
+    pub(crate) fn moved_to(&self, bucket: BucketId) -> Self {
+        if bucket == self.bucket {
+            self.clone()
+        } else {
+            Self::at(self.token, bucket, self.bytes.clone())
+        }
     }
 
     /// A key of the default bucket.

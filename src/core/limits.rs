@@ -593,6 +593,19 @@ pub const SEARCH_TIMEOUT_MS: u32 = 3_000;
 pub const QUERY_BYTES_MAX: usize = 4 * 1024;
 /// Deepest nesting of brackets in a query. A request beyond that gets `bad_request`.
 pub const QUERY_DEPTH_MAX: usize = 32;
+/// Most indexes that `FT.CREATE` can make in a cluster.
+pub(crate) const DOCUMENT_INDEXES_MAX: u16 = 64;
+/// Most bytes of their names, definitions and aliases together.
+pub(crate) const DOCUMENT_DEFINITIONS_BYTES_MAX: usize = 128 * 1024;
+/// Most matches that `FT.SEARCH` passes over and returns, that `FT.AGGREGATE` reads, or that `KNN`
+/// asks for.
+pub(crate) const DOCUMENT_HITS_MAX: usize = 10_000;
+/// Most bytes of all arguments of `FT.SEARCH` or `FT.AGGREGATE`, with the vector.
+pub(crate) const DOCUMENT_QUERY_BYTES_MAX: usize = 256 * 1024;
+/// Most bytes of the steps of `FT.AGGREGATE`.
+pub(crate) const AGGREGATION_BYTES_MAX: usize = 16 * 1024;
+/// Most dimensions of a `VECTOR` field.
+pub(crate) const VECTOR_DIMENSIONS_MAX: usize = 16_384;
 /// Most conditions on fields in a query. A request beyond that gets `bad_request`.
 pub(crate) const QUERY_CONDITIONS_MAX: usize = 64;
 /// Most names in one list: the fields or key prefixes of an index, or those that a search counts. A

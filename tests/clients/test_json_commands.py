@@ -237,5 +237,5 @@ class Replies(Case):
 
     def test_libraries_find_the_module(self):
         client = self.client(2)
-        self.assertEqual([it["name"] for it in client.module_list()], ["ReJSON"])
+        self.assertEqual([it["name"] for it in client.module_list()], ["ReJSON", "search"])
         self.assertIn("json.set", client.execute_command("COMMAND", "INFO", "json.set"))

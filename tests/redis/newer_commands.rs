@@ -213,7 +213,7 @@ fn libraries_can_detect_features() {
     }
     let [ours, redis] = clients.each_mut().map(|it| it.say("COMMAND INFO xgroup|create"));
     assert_eq!(ours.array()[0].array()[..2], redis.array()[0].array()[..2]);
-    for name in ["DIGEST", "delifeq", "BF.ADD", "FT.SEARCH"] {
+    for name in ["DIGEST", "delifeq", "BF.ADD", "FT.SUGADD"] {
         for reply in clients.each_mut().map(|it| show(&it.say(name))) {
             assert!(reply.contains(&format!("\"ERR unknown command '{name}'")), "{reply}");
         }

@@ -81,7 +81,21 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("redis", &["bounds", "planted", "limits", "hash", "time", "causality", "api"]),
-    ("search", &["limits", "bounds", "planted", SOMETIMES, "hash", "time", "causality", "api"]),
+    (
+        "search",
+        &[
+            "limits",
+            "bounds",
+            "planted",
+            SOMETIMES,
+            "hash",
+            "time",
+            "causality",
+            "api",
+            "redis::json",
+            "redis::eval::Meter",
+        ],
+    ),
     (
         "store",
         &[
@@ -133,6 +147,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "api",
             "cluster",
             "redis",
+            "search::documents::aggregate",
             "shard",
             "config",
         ],
@@ -241,6 +256,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("rustls", &["tools", SHELLS]),
     ("rustls-native-certs", &["cli"]),
     ("tantivy", &["server"]),
+    ("hnsw-stable", &["server"]),
     ("frostem", &["search"]),
     ("tokenizers", &["server"]),
     ("unicode-normalization", &["search"]),
@@ -282,7 +298,7 @@ const CRATES: &[(&str, &[&str])] = &[
         ],
     ),
     ("serde_json", &["tools", "redis", "search", "wire", SHELLS]),
-    ("sha2", &["hash", "causality", "cluster", "shard", "store", "wire", SHELLS]),
+    ("sha2", &["hash", "api", "causality", "cluster", "shard", "store", "wire", SHELLS]),
     ("smallvec", &["turn", "causality", "api", "cluster", "redis", "shard", "store", "wire"]),
     ("socket2", &["server"]),
     ("strsim", &["sim", "cli"]),
@@ -473,6 +489,11 @@ pub(crate) fn no_floats(file: &File) -> Vec<String> {
         "src/core/redis/eval/hyperloglog/estimate.rs",
         "src/core/redis/eval/sorted_sets/geo/",
         "src/core/api/collection/score.rs",
+        // Distances and numeric fields. They need only operations that IEEE 754 defines exactly.
+        "src/core/api/search/schema.rs",
+        "src/core/api/search/vectors.rs",
+        "src/core/search/documents/",
+        "src/core/search/fields/record.rs",
     ];
     let is_exempt = exempt.iter().any(|path| file.path.starts_with(path));
     let decides = file.is_pure() && file.module() != "wire" && !is_exempt;

@@ -29,8 +29,8 @@ pub type Slot = (PartitionId, BucketId);
 pub enum Job {
     /// The whole clock of a partition. The dots of later changes keep it up to date.
     Clock(PartitionId, PartitionClock),
-    /// A record was stored. It has no document if its key is not indexed.
-    Change(PartitionId, Dots, Option<Document>),
+    /// A record was stored. It has a document for each index that has its key.
+    Change(PartitionId, Dots, Vec<Document>),
     Feed(Feed),
     Ask(Ask),
 }
@@ -105,6 +105,13 @@ struct Queue {
     asks: Vec<(usize, Ask)>,
 }
 
+impl Indexing {
+    /// The bucket whose keys it has, if its own id is `id`.
+    pub(crate) fn source(&self, id: BucketId) -> BucketId {
+        self.choice.schema.as_ref().map_or(id, |schema| schema.source)
+    }
+}
+
 impl Feed {
     fn bucket(&self) -> BucketId {
         match self {
@@ -136,11 +143,11 @@ impl Inbox {
     pub fn push(&mut self, job: Job) {
         match job {
             Job::Clock(partition, clock) => drop(self.clocks.insert(partition, clock)),
-            Job::Change(partition, dots, document) => {
+            Job::Change(partition, dots, documents) => {
                 if let Some(clock) = self.clocks.get_mut(&partition) {
                     dots.into_iter().for_each(|dot| clock.add(dot));
                 }
-                if let Some(document) = document {
+                for document in documents {
                     self.push_change(partition, document);
                 }
             }

@@ -417,6 +417,10 @@ impl<I: TextIndex> Indexer<I> {
                 let subject = Subject::Describe(request);
                 return out.push(Outgoing::Inquiry(Inquiry { asker, deadline, subject }));
             }
+            IndexRequest::Show(request) => {
+                let subject = Subject::Show(request);
+                return out.push(Outgoing::Inquiry(Inquiry { asker, deadline, subject }));
+            }
             IndexRequest::Rebuild => {
                 self.rebuild(now);
                 IndexAnswer::Rebuilding

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
+use super::documents::Show;
 use super::protocol::{Asker, Describe, Findings, IndexAnswer, IndexRead, Refusal, Scope, Task};
 use super::snippet;
 use crate::hash::PartitionId;
@@ -34,6 +35,7 @@ pub(super) enum Subject {
     /// With the partitions that were taken out of its scope.
     Read(Box<IndexRead>, Vec<(PartitionId, Refusal)>, Box<dyn Snapshot>),
     Describe(Box<Describe>),
+    Show(Box<Show>),
 }
 
 impl Inquiry {
@@ -44,6 +46,7 @@ impl Inquiry {
     ) -> (IndexAnswer, Option<String>) {
         let (mut read, mut refused, snapshot) = match self.subject {
             Subject::Read(read, refused, snapshot) => (read, refused, snapshot),
+            Subject::Show(request) => return (IndexAnswer::Shown(request.run()), None),
             Subject::Describe(request) => {
                 return (IndexAnswer::Described(snippet::describe_all(&request)), None);
             }

@@ -14,6 +14,7 @@ pub mod analyzer;
 mod collections;
 pub(crate) mod cursor;
 mod document;
+pub mod documents;
 pub mod fields;
 #[cfg(test)]
 mod fuzz;

@@ -11,11 +11,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::api::search::fields::{FieldChoice, Sort};
+use crate::api::search::vectors::closeness;
 use crate::api::search::{IndexSettings, Score, TextQuery};
 use crate::causality::has_expired;
 use crate::hash::{Key, PartitionId};
 use crate::ordering::{CollectMap, OrderBy};
 use crate::search::analyzer::{text_hash, words};
+use crate::search::documents::Parsed;
 use crate::search::fields::Record;
 use crate::search::protocol::{Candidate, Embedding, Findings, Ranking, Scope, Statistics, Task};
 use crate::search::query::{Analyzed, Leaf, Query};
@@ -187,14 +189,18 @@ impl Snapshot for Arc<Documents> {
                 terms.retain(|term, _| term.starts_with(prefix) && term > after);
                 findings.statistics.terms = terms.into_iter().take(*limit).collect();
             }
-            Task::Fields(names) => {
-                for (_, Text { record, .. }) in &texts {
-                    findings.details.beyond_limits += u64::from(record.exceeds_limits);
-                    for part in record.parts.iter().filter(|part| names.contains(&part.path)) {
-                        let kinds = findings.details.schema.entry(part.path.clone()).or_default();
-                        kinds.insert(part.kind());
-                    }
+            Task::Fields(names) => findings.details = fields(&texts, names),
+            Task::Nearest { query, statistics, depth } => {
+                let Parsed { query, nearest } = selection.parse_with_vector(query)?;
+                texts.retain(|(_, text)| query.matches(&text.analyzed));
+                if let Some(statistics) = statistics {
+                    let score = |text: &Text| score(text, &query, statistics);
+                    let (all, details) = ((selection, usize::MAX), &mut Details::default());
+                    findings.by_text = rank(&texts, all, details, score, |it| (it.hash, true));
                 }
+                let score = |text: &Text| nearest.as_ref()?.distance(&text.record).map(closeness);
+                let (wanted, details) = ((selection, *depth), &mut findings.details);
+                findings.by_meaning = rank(&texts, wanted, details, score, |it| (it.hash, true));
             }
             Task::Rank { text, meaning, depth } => {
                 let filter = selection.filter(language)?;
@@ -223,6 +229,17 @@ impl Snapshot for Arc<Documents> {
         }
         Ok(findings)
     }
+}
+
+fn fields(texts: &[(&Key, &Text)], names: &BTreeSet<String>) -> Details {
+    let mut details = Details::default();
+    for (_, Text { record, .. }) in texts {
+        details.beyond_limits += u64::from(record.exceeds_limits);
+        for part in record.parts.iter().filter(|part| names.contains(&part.path)) {
+            details.schema.entry(part.path.clone()).or_default().insert(part.kind());
+        }
+    }
+    details
 }
 
 fn count(texts: &[(&Key, &Text)], query: &Query) -> Statistics {

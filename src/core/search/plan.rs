@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::analyzer::text_hash;
 use super::cursor;
+use super::documents::Reach;
 use super::fields::Schema;
 use super::fields::scalar::{self, Kind};
 use super::lexer::lex;
@@ -15,7 +16,8 @@ use super::question::Question;
 use super::rewrite::rewrite;
 use super::selection::{Details, Position, Selection, most_frequent};
 use super::warning::Warning;
-use crate::api::search::fields::{Counts, FieldChoice, Refinement};
+use crate::api::search::documents::DocumentSearch;
+use crate::api::search::fields::{Counts, FieldChoice, Refinement, Sort};
 use crate::api::search::{Goal, Language, Search, Subject, Syntax, TextQuery};
 use crate::limits::{
     COUNTED_VALUES_MAX, FIELD_DEPTH_MAX, FIELD_NAMES_MAX, FIELD_VALUES_MAX, QUERY_BYTES_MAX,
@@ -31,6 +33,10 @@ pub(crate) struct Plan {
     pub(crate) is_scored: bool,
     /// The text to embed, unless it is the value of a key.
     pub(crate) question: Option<String>,
+    /// Which neighbours match, if the query of a document index has a vector.
+    pub(crate) reach: Option<Reach>,
+    /// The name of their distance, if it has one.
+    pub(crate) alias: Option<String>,
     pub(crate) selection: Selection,
     pub(crate) warnings: Vec<String>,
     /// Why the indexes cannot answer it completely.
@@ -72,7 +78,8 @@ fn names_in(search: &Search) -> BTreeSet<String> {
         | Goal::Terms { .. }
         | Goal::Embedding(_)
         | Goal::Rebuild
-        | Goal::Define(_) => None,
+        | Goal::Define(_)
+        | Goal::Documents(_) => None,
     };
     let Refinement { filter, sort, counted, .. } = &search.refinement;
     let texts = text.into_iter().chain(filter).filter(|text| text.len() <= QUERY_BYTES_MAX);
@@ -92,6 +99,9 @@ impl Plan {
         (language, choice): (Language, FieldChoice),
         Details { schema, beyond_limits, .. }: Details,
     ) -> Result<Self, String> {
+        if let Goal::Documents(wanted) = &search.goal {
+            return Self::of_documents(wanted, choice);
+        }
         let Refinement { filter, sort, counted, cursor } = search.refinement.clone();
         let is_hybrid = matches!(search.goal, Goal::Hybrid(_));
         if is_hybrid && (sort.is_some() || cursor.is_some()) {
@@ -104,7 +114,7 @@ impl Plan {
         let identity = (!is_hybrid).then(|| identity(search));
         let after = cursor.map(|text| identity.and_then(|it| cursor::decode(it, &text)));
         let after = after.map(|after| after.ok_or(BAD_CURSOR)).transpose()?;
-        let selection = Selection { schema, choice, filters: Vec::new(), sort, after, counted };
+        let selection = Selection { schema, choice, sort, after, counted, ..Selection::default() };
         let mut plan = Self { selection, identity, ..Self::default() };
         plan.read_goal(search, language)?;
         if let Some(text) = filter {
@@ -116,6 +126,31 @@ impl Plan {
         plan.check_choice(search);
         plan.check_fields(beyond_limits);
         Ok(plan)
+    }
+
+    fn of_documents(search: &DocumentSearch, choice: FieldChoice) -> Result<Self, String> {
+        let query = TextQuery { syntax: Syntax::Redis, text: search.query.clone() };
+        let options = search.options.clone();
+        let mut selection = Selection { choice, options, ..Selection::default() };
+        let parsed = selection.parse_with_vector(&query)?;
+        let (reach, alias) = parsed.nearest.map_or((None, None), |it| (Some(it.reach), it.alias));
+        if let Some(sort @ Sort { field: Some(field), .. }) = &search.sort {
+            let attribute = selection.choice.schema.as_ref().and_then(|it| it.attribute(field));
+            match (alias.as_ref() == Some(field), reach) {
+                (true, Some(Reach::Radius(_))) if sort.is_descending => {
+                    return Err("VECTOR_RANGE cannot be sorted by descending distance".to_owned());
+                }
+                (false, _) if attribute.is_none() => {
+                    return Err(format!("Property `{field}` not loaded nor in schema"));
+                }
+                (true, _) | (false, Some(Reach::Count(_))) => {}
+                (false, Some(Reach::Radius(_)) | None) => selection.sort = Some(sort.clone()),
+            }
+        }
+        let ranks_by_score = reach.is_none() && search.sort.is_none();
+        let is_scored =
+            (ranks_by_score || search.shows_scores) && !parsed.query.scored_leaves().is_empty();
+        Ok(Self { query: Some(query), is_scored, reach, alias, selection, ..Self::default() })
     }
 
     /// The cursor of the page after this position.
@@ -175,7 +210,8 @@ impl Plan {
             | Goal::Terms { .. }
             | Goal::Embedding(_)
             | Goal::Rebuild
-            | Goal::Define(_) => None,
+            | Goal::Define(_)
+            | Goal::Documents(_) => None,
         };
         if let Some(query) = &self.query {
             let (parsed, warnings) = query::parse_typed(query, language, &self.selection.schema)?;
@@ -284,7 +320,8 @@ fn identity(search: &Search) -> u64 {
         | Goal::Terms { .. }
         | Goal::Embedding(_)
         | Goal::Rebuild
-        | Goal::Define(_) => (0, &[][..]),
+        | Goal::Define(_)
+        | Goal::Documents(_) => (0, &[][..]),
     };
     let sort = sort.as_ref().map(|sort| (&sort.field, sort.is_descending));
     let (bucket, subject) = (search.bucket.0, subject.escape_ascii());

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::documents::{Show, Shown};
 use super::selection::{Details, Selection};
 use crate::api::search::{Embedder, IndexSettings, Language, Score, Snippet, TextQuery};
 use crate::causality::{NodeId, PartitionClock};
@@ -23,13 +24,14 @@ pub struct Asker {
     pub(crate) via: u16,
 }
 
-/// A request to an index. `Embed`, `Describe` and `Rebuild` go only to the coordinator's own node.
+/// A request to an index. All but `Read` go only to the coordinator's own node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum IndexRequest {
     Read(Box<IndexRead>),
     Embed(Embedder, String),
     Describe(Box<Describe>),
     Rebuild,
+    Show(Box<Show>),
 }
 
 /// The answer to the [`IndexRequest`] in the same position.
@@ -45,6 +47,8 @@ pub enum IndexAnswer {
     /// For each candidate, a snippet of each of its values up to the first that is no hit.
     Described(Vec<Vec<Snippet>>),
     Rebuilding,
+    /// For each candidate, its row if it still matches.
+    Shown(Vec<Option<Shown>>),
 }
 
 /// Checks candidates against their current values, and makes snippets.
@@ -99,6 +103,9 @@ pub enum Task {
     Terms { prefix: String, after: String, limit: usize },
     /// Finds out which of these names are fields.
     Fields(BTreeSet<String>),
+    /// Finds `depth` neighbours of the vector in a query of a document index. They rank by meaning.
+    /// With statistics, the ranking by text has their scores.
+    Nearest { query: TextQuery, statistics: Option<Statistics>, depth: usize },
 }
 
 /// Why a node did not search a partition.

@@ -92,6 +92,7 @@ pub(super) fn parse_typed(
         return Err(format!("the query has {} bytes, the limit is {QUERY_BYTES_MAX}", text.len()));
     }
     let (parsed, mut warnings) = match query.syntax {
+        Syntax::Redis => return Err("only a document index takes this syntax".to_owned()),
         Syntax::Phrase => (phrase(folded(text)), Vec::new()),
         Syntax::Prefix => (prefix(text), Vec::new()),
         Syntax::All | Syntax::Any if text.trim() == EVERYTHING => {
@@ -279,6 +280,19 @@ impl Query {
         if parts.len() == 1 { parts.remove(0) } else { Self::Any(parts) }
     }
 
+    /// Makes a query by words look only at one field.
+    pub(super) fn in_field(self, field: &str) -> Self {
+        let each = |parts: Vec<Self>| parts.into_iter().map(|it| it.in_field(field)).collect();
+        match self {
+            Self::Leaf(leaf) => Self::Field(field.to_owned(), Condition::Words(leaf)),
+            Self::All { include, exclude } => {
+                Self::All { include: each(include), exclude: each(exclude) }
+            }
+            Self::Any(parts) => Self::Any(each(parts)),
+            Self::Field(..) => self,
+        }
+    }
+
     /// Whether it has nothing but conditions on fields.
     pub(crate) fn is_filter(&self) -> bool {
         match self {
@@ -307,7 +321,9 @@ impl Query {
                 let mut parts = text.parts.iter().filter(|(part, _)| part.path == *path);
                 parts.any(|(part, words)| match condition {
                     Condition::Words(leaf) => leaf.occurrences(words).next().is_some(),
-                    Condition::Within(span) => span.contains(&part.value),
+                    Condition::Within(_) | Condition::EndsWith(_) | Condition::Contains(_) => {
+                        condition.admits(&part.value)
+                    }
                 })
             }
             Self::All { include, exclude } => {

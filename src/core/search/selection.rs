@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::documents::{self, Parsed};
 use super::fields::Schema;
 use super::protocol::{Candidate, Ranking};
 use super::query::{self, Query};
+use crate::api::search::documents::QueryOptions;
 use crate::api::search::fields::{FieldChoice, Sort};
 use crate::api::search::{Language, Score, Syntax, TextQuery};
 use crate::hash::Token;
@@ -32,6 +34,8 @@ pub struct Selection {
     pub after: Option<Position>,
     /// The fields whose values are counted.
     pub counted: Vec<String>,
+    /// For the query of a document index.
+    pub options: QueryOptions,
 }
 
 /// Where a match lies in the order of a search.
@@ -62,7 +66,16 @@ pub struct Details {
 
 impl Selection {
     pub fn parse(&self, query: &TextQuery, language: Language) -> Result<Query, String> {
+        if query.syntax == Syntax::Redis {
+            return self.parse_with_vector(query).map(|parsed| parsed.query);
+        }
         query::parse_with(query, language, &self.schema).map(|(query, _)| query)
+    }
+
+    /// Parses the query of a document index.
+    pub fn parse_with_vector(&self, query: &TextQuery) -> Result<Parsed, String> {
+        let schema = self.choice.schema.as_ref().ok_or("the index has no schema")?;
+        documents::parse(&query.text, schema, &self.options)
     }
 
     /// All filters as one query.
@@ -81,6 +94,11 @@ impl Selection {
         total: u64,
         details: &mut Details,
     ) -> Ranking {
+        if let Some(schema) = &self.choice.schema {
+            for (_, Candidate { key, .. }) in &mut first {
+                *key = key.moved_to(schema.source);
+            }
+        }
         if self.sort.is_some() {
             details.sorted = std::mem::take(&mut first);
         }

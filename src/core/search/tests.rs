@@ -188,8 +188,7 @@ impl Rig {
     }
 
     fn change(&mut self, key: &'static str, value: &'static str) {
-        let document = Some(document(key, value));
-        self.inbox.push(Job::Change(SLOT.0, Dots::new(), document));
+        self.inbox.push(Job::Change(SLOT.0, Dots::new(), vec![document(key, value)]));
     }
 
     fn step(&mut self) -> Option<Outgoing> {
@@ -205,7 +204,7 @@ impl Rig {
 
     /// A write to the paged collection `k`.
     fn change_head(&mut self) {
-        self.inbox.push(Job::Change(SLOT.0, Dots::new(), Some(head())));
+        self.inbox.push(Job::Change(SLOT.0, Dots::new(), vec![head()]));
     }
 
     fn text(&mut self, text: Option<&'static str>) {
@@ -334,7 +333,7 @@ fn a_flooded_bucket_neither_delays_nor_invalidates_another() {
     for _ in 0..40 {
         let flood =
             Document::new(Key::new(BucketId(1), "k".into()), vec![(vec![0; 1 << 16].into(), 0)]);
-        rig.inbox.push(Job::Change(SLOT.0, Dots::new(), Some(flood)));
+        rig.inbox.push(Job::Change(SLOT.0, Dots::new(), vec![flood]));
     }
     rig.change("k", "new");
     assert_eq!(rig.terms().unwrap(), ["new"]);

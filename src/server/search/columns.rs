@@ -21,8 +21,8 @@ const LOADED_MAX: usize = 16;
 pub(super) const KEYS: &str = "key";
 
 /// Stands for the path of a field in one bucket.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct FieldId(u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FieldId(pub(super) u64);
 
 /// The columns of a segment that were used last, the most recent first, with their sizes in bytes.
 #[derive(Default)]
@@ -59,6 +59,11 @@ impl FieldId {
     /// A value as its column holds it.
     pub(super) fn value(self, value: &[u8]) -> Vec<u8> {
         [&self.0.to_be_bytes(), value].concat()
+    }
+
+    /// The reverse of [`Self::value`].
+    pub(super) fn split(stored: &[u8]) -> Option<(Self, &[u8])> {
+        stored.split_first_chunk().map(|(id, value)| (Self(u64::from_be_bytes(*id)), value))
     }
 
     /// The term of a word or stem of this field.
@@ -144,6 +149,21 @@ impl Values {
         let add = |any: bool, ordinal: u64| any | (ordinal.wrapping_sub(start) < length);
         for (doc, found) in found.iter_mut().enumerate() {
             *found = self.column.of(doc).fold(false, add);
+        }
+        Ok(())
+    }
+
+    /// The same for any test. It also reads each distinct value of the field.
+    pub(super) fn mark_where(
+        &self,
+        admits: impl Fn(&[u8]) -> bool,
+        found: &mut [bool],
+    ) -> tantivy::Result<()> {
+        let (all, mut admitted): (Vec<u64>, _) = (self.ordinals.clone().collect(), Vec::new());
+        let mut ordinals = all.iter().copied();
+        self.read(&all, |value| admitted.extend(ordinals.next().filter(|_| admits(value))))?;
+        for (doc, found) in found.iter_mut().enumerate() {
+            *found = self.column.of(doc).any(|ordinal| admitted.binary_search(&ordinal).is_ok());
         }
         Ok(())
     }

@@ -177,7 +177,7 @@ fn load_files(folder: &Path, settings: Settings) -> Result<(Model, u64), String>
 
 /// Lets the shards go first. Linux applies this to the calling thread, and to the threads that the
 /// model starts from it; other systems would apply it to the whole process.
-fn lower_priority() {
+pub(super) fn lower_priority() {
     if cfg!(target_os = "linux") {
         // Embedding works at any priority.
         let _ = rustix::process::nice(5);

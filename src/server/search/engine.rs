@@ -26,6 +26,7 @@ use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, TantivyDocument, Te
 
 use super::columns::{COLUMNS, FieldId, KEYS, column_name};
 use super::directory::{Folder, Space};
+use super::neighbours::{self, HAS_VECTORS};
 use super::overflow::Overflow;
 use super::segment::Segment;
 use super::snapshot::{Commit, CommitSnapshot, Hurry, Limit};
@@ -72,6 +73,8 @@ pub(super) struct Fields {
     pub(super) key: Field,
     /// In a semantic bucket: the beginning of the text, kept so that it can be embedded later.
     pub(super) text: Field,
+    /// In a document index: the vectors of its fields.
+    pub(super) vectors: Field,
     slot: Field,
     token: Field,
     mark: Field,
@@ -324,6 +327,7 @@ impl Fields {
             values: std::array::from_fn(|at| schema.add_bytes_field(&column_name(at), FAST)),
             key: schema.add_bytes_field(KEYS, INDEXED | STORED | FAST),
             text: schema.add_text_field("text", STORED),
+            vectors: schema.add_bytes_field("vectors", STORED),
             slot: schema.add_u64_field("slot", INDEXED | FAST),
             token: schema.add_u64_field("token", FAST),
             mark: schema.add_u64_field("mark", FAST),
@@ -389,6 +393,12 @@ impl Fields {
             document.add_bytes(self.values[id.column()], &id.value(&part.value));
             let (start, words) = (id.term(""), part.words(settings.language));
             add_words(document, [self.field_words, self.field_stems], [&start; 2], words);
+        }
+        for &(ref name, field, ref vector) in &record.vectors {
+            let stored =
+                neighbours::encode(neighbours::field_id(bucket, name, field), field, vector);
+            document.add_bytes(self.vectors, &stored);
+            document.add_bytes(self.kinds, HAS_VECTORS);
         }
     }
 }

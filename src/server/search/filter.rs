@@ -37,6 +37,10 @@ impl Matcher<'_> {
                 let values = self.segment.columns.field(reader, FieldId::new(self.bucket, path))?;
                 values.mark(span, &mut found)?;
             }
+            Query::Field(path, test @ (Condition::EndsWith(_) | Condition::Contains(_))) => {
+                let values = self.segment.columns.field(reader, FieldId::new(self.bucket, path))?;
+                values.mark_where(|value| test.admits(value), &mut found)?;
+            }
             Query::All { include, exclude } => {
                 for part in include {
                     combine(&mut found, &self.matches(part)?, |all, one| all & one);

@@ -1,9 +1,10 @@
-//! The search index of a node: tantivy for words, a flat scan of vectors for meaning, and the
+//! The search index of a node: tantivy for words, scans and graphs of vectors for meaning, and the
 //! threads that run them.
 //!
 //! | entry under `index/` in the data directory | content |
 //! | --- | --- |
 //! | `text/` | tantivy's files |
+//! | `text/graphs/` | the graphs of its vectors |
 //! | `checkpoint` | the clocks of what `text/` holds; it exists only after an orderly stop |
 //! | `vectors` | the embeddings, by the hash of their texts |
 //!
@@ -17,9 +18,9 @@
 //! merges them, and so does the beginning of its text in a semantic bucket.
 //!
 //! The index counts towards the memory budget: tantivy's writer, 48 bytes a value, the values of
-//! recently queried fields, the queue, 420 bytes a vector, and the model with its tokenizer, which
-//! is 95 MB for the default one. A range or an exact match scans one column, and search by meaning
-//! scans all vectors of the bucket. The object `search` in STATUS has the current figures.
+//! recently queried fields, the queue, a byte for each number of a vector and about 340 more, and
+//! the model with its tokenizer, which is 95 MB for the default one. A range or an exact match
+//! scans one column. The object `search` in STATUS has the current figures.
 
 mod collector;
 mod columns;
@@ -27,11 +28,13 @@ mod directory;
 mod embedder;
 mod engine;
 mod filter;
+mod graph;
 #[cfg(feature = "semantic")]
 mod model;
 #[cfg(not(feature = "semantic"))]
 #[path = "no_model.rs"]
 mod model;
+mod neighbours;
 mod overflow;
 mod queries;
 mod ranking;

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use peerage_core::api::search::{Score, TextQuery};
+use peerage_core::api::search::{SCORE_ONE, Score, TextQuery};
 use peerage_core::hash::{Key, PartitionId};
+use peerage_core::search::documents::Parsed;
 use peerage_core::search::fields::scalar::Kind;
 use peerage_core::search::protocol::{Candidate, Findings, Ranking, Scope, Statistics, Task};
 use peerage_core::search::query::Query;
-use peerage_core::search::selection::{Details, Tally};
+use peerage_core::search::selection::{Details, Selection, Tally};
 use tantivy::query::EnableScoring;
 use tantivy::schema::{IndexRecordOption, Value};
 use tantivy::{DocAddress, DocSet, TERMINATED, TantivyDocument, TantivyError, Term};
@@ -19,6 +20,7 @@ use super::collector::Collector;
 use super::columns::FieldId;
 use super::engine::word_term;
 use super::filter::{Matcher, combine, marked};
+use super::neighbours;
 use super::scoring::{self, ClusterStatistics};
 use super::segment::{Segment, Visible};
 use super::snapshot::{Commit, Limit};
@@ -73,6 +75,9 @@ impl<'a> Reading<'a> {
                 findings.statistics.terms = self.terms(prefix, after, *limit)?;
             }
             Task::Fields(names) => findings.details = self.fields(names)?,
+            Task::Nearest { query, statistics, depth } => {
+                self.nearest((query, statistics.as_ref()), *depth, &mut findings)?;
+            }
             Task::Rank { text, meaning, depth } => {
                 let filter = self.scope.selection.filter(self.scope.settings.language);
                 let allowed =
@@ -95,7 +100,7 @@ impl<'a> Reading<'a> {
                     let query = (&Vector::quantized(&embedding.vector), *threshold);
                     let mut found = self.collectors(*depth)?;
                     findings.unembedded =
-                        self.scan_vectors(vectors, query, &allowed, &mut found)?;
+                        self.scan_vectors(vectors, query, &allowed, (&mut found, *depth))?;
                     let identify = |segment: &Segment, at: DocAddress| {
                         let is_match =
                             matches.get(&at.segment_ord).map(|it| it[at.doc_id as usize]);
@@ -106,6 +111,44 @@ impl<'a> Reading<'a> {
             }
         }
         Ok(findings)
+    }
+
+    /// Ranks by meaning the documents that are nearest to the vector of a query, among those that
+    /// match the rest of it. With statistics, the same documents are also ranked by text.
+    fn nearest(
+        &self,
+        (query, statistics): (&TextQuery, Option<&Statistics>),
+        depth: usize,
+        findings: &mut Findings,
+    ) -> tantivy::Result<()> {
+        let parsed = self.scope.selection.parse_with_vector(query);
+        let Parsed { query, nearest } = parsed.map_err(TantivyError::InvalidArgument)?;
+        let Some(nearest) = nearest else { return Ok(()) };
+        let wanted =
+            (neighbours::field_id(self.scope.bucket, &nearest.field, nearest.of), &nearest);
+        let (mut allowed, mut bounds) = (self.allowed(Some(&query))?, Vec::new());
+        for ((_, segment, _), allowed) in self.segments().zip(&allowed) {
+            bounds.push(segment.sketches.bounds(wanted, (allowed, depth), self.limit)?);
+        }
+        let radius = neighbours::radius(&nearest, &bounds, depth);
+        let mut found = self.collectors(depth)?;
+        for (((_, segment, _), bounds), found) in self.segments().zip(&bounds).zip(&mut found) {
+            segment.sketches.offer(&segment.reader, wanted, (bounds, radius), found, self.limit)?;
+        }
+        let identify =
+            |segment: &Segment, at: DocAddress| (segment.hashes.get_val(at.doc_id), true);
+        findings.by_meaning = self.ranking(&found, depth, &mut findings.details, identify)?;
+        let Some(statistics) = statistics else { return Ok(()) };
+        for (allowed, found) in allowed.iter_mut().zip(&found) {
+            let allowed = allowed.to_mut();
+            allowed.fill(false);
+            found.first()?.into_iter().for_each(|(_, doc, _)| allowed[doc as usize] = true);
+        }
+        let (mut scored, mut details) = (self.collectors(usize::MAX)?, Details::default());
+        self.match_text(&query, statistics, &allowed, &mut scored)?;
+        findings.by_text = self.ranking(&scored, usize::MAX, &mut details, identify)?;
+        findings.by_text.best.extend(details.sorted.into_iter().map(|(_, candidate)| candidate));
+        Ok(())
     }
 
     /// The kinds of values that visible documents have in these fields.
@@ -217,17 +260,29 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Offers every document whose cosine reaches the threshold. Returns how many have no vector.
+    /// Offers every document whose cosine reaches the threshold, or those that a graph proposes if
+    /// only the first `depth` of all matter. Returns how many have no vector.
     fn scan_vectors(
         &self,
         vectors: &Vectors,
         (query, threshold): (&Vector, Score),
         allowed: &[Cow<'_, [bool]>],
-        found: &mut [Collector<'_>],
+        (found, depth): (&mut [Collector<'_>], usize),
     ) -> tantivy::Result<u64> {
+        let Selection { sort, after, counted, .. } = &self.scope.selection;
+        let needs_all =
+            threshold >= -SCORE_ONE || sort.is_some() || after.is_some() || !counted.is_empty();
         let mut unembedded = 0;
         for (((_, segment, _), allowed), found) in self.segments().zip(allowed).zip(found) {
-            for (step, doc) in (0..).zip(marked(allowed)) {
+            let graph = segment.graphs.get(&self.scope.bucket).filter(|_| !needs_all);
+            let documents = match graph.and_then(|it| it.search(&query.point(0), depth, allowed)) {
+                Some((near, total)) => {
+                    found.total += (total - near.len()) as u64;
+                    near.into_iter().map(|(_, doc)| doc).collect()
+                }
+                None => marked(allowed),
+            };
+            for (step, doc) in (0..).zip(documents) {
                 self.limit.check_at(step)?;
                 match segment.vector_id(doc).map(|id| vectors.cosine(id, query)) {
                     Some(Some(score)) if score >= threshold => found.offer(doc, score),

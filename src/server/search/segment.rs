@@ -1,10 +1,13 @@
 //! What is kept in memory about one immutable tantivy segment: its columns, and which of its
 //! documents recent searches could see.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use peerage_core::api::search::Embedder;
+use peerage_core::api::search::vectors::Metric;
 use peerage_core::hash::{BucketId, PartitionId, Token};
 use peerage_core::search::protocol::Scope;
 use peerage_core::search::{Inventory, Slot, key_id};
@@ -14,8 +17,10 @@ use tantivy::{DocId, DocSet, SegmentReader, TERMINATED, Term};
 
 use super::columns::Columns;
 use super::engine::{DIGEST, Fields, slot_number, slot_of};
+use super::graph::{self, GraphSlot, Order};
+use super::neighbours::Sketches;
 use super::snapshot::Limit;
-use super::vectors::VectorId;
+use super::vectors::{VectorId, Vectors};
 
 /// The number of scopes whose visible documents are remembered: coordinators choose different ones.
 const SCOPES_CACHED: usize = 4;
@@ -46,6 +51,11 @@ pub(super) struct Segment {
     /// 1 = some of its fields are not indexed.
     exceeds: Column,
     pub(super) columns: Arc<Columns>,
+    pub(super) sketches: Arc<Sketches>,
+    /// The graph of each semantic bucket that has enough vectors here.
+    pub(super) graphs: BTreeMap<BucketId, GraphSlot>,
+    /// Whether the graphs of the sketches have been ordered, and those of the buckets.
+    is_ordered: Arc<[AtomicBool; 2]>,
     /// 0 = the value gets no vector; else one plus the number of its embedder.
     embedders: Column,
     /// Documents that may still lack their vector.
@@ -82,11 +92,18 @@ impl Segment {
         for field in [fields.words, fields.stems] {
             terms += reader.inverted_index(field)?.terms().num_terms();
         }
-        let unembedded = reader.doc_ids_alive().filter(|&doc| embedders.get_val(doc) != 0);
+        let unembedded: Vec<DocId> =
+            reader.doc_ids_alive().filter(|&doc| embedders.get_val(doc) != 0).collect();
+        let (slots, mut embedded) = (column("slot")?, BTreeMap::<BucketId, usize>::new());
+        for &doc in &unembedded {
+            *embedded.entry(slot_of(slots.get_val(doc)).1).or_default() += 1;
+        }
+        embedded.retain(|_, count| graph::is_worthwhile(*count));
+        let graph_bytes: usize = embedded.values().map(|&count| graph::memory_bytes(count)).sum();
         Ok(Self {
             reader: reader.clone(),
             key: fields.key,
-            slots: column("slot")?,
+            slots,
             tokens: column("token")?,
             marks: column("mark")?,
             digests: column(DIGEST)?,
@@ -94,7 +111,7 @@ impl Segment {
             starts: column("start")?,
             expiries: column("expiry")?,
             hashes: column("hash")?,
-            unembedded: Arc::new(Mutex::new(unembedded.collect())),
+            unembedded: Arc::new(Mutex::new(unembedded)),
             binary: reader.doc_ids_alive().filter(|&doc| lengths.get_val(doc) == 0).collect(),
             beyond_limits: reader
                 .doc_ids_alive()
@@ -103,11 +120,14 @@ impl Segment {
             embedded: column("embedded")?,
             exceeds,
             columns: Arc::default(),
+            sketches: Arc::new(Sketches::new(reader, fields)?),
+            graphs: embedded.into_keys().map(|bucket| (bucket, GraphSlot::default())).collect(),
+            is_ordered: Arc::default(),
             lengths,
             embedders,
             cache: Arc::default(),
             // Columns, field norms and cached scopes by document; the dictionaries by term.
-            loaded_bytes: 48 * reader.max_doc() as usize + 12 * terms,
+            loaded_bytes: 48 * reader.max_doc() as usize + 12 * terms + graph_bytes,
         })
     }
 
@@ -128,7 +148,10 @@ impl Segment {
 
     pub(super) fn memory_bytes(&self) -> usize {
         let listed = self.unembedded().capacity() + self.binary.len() + self.beyond_limits.len();
-        self.loaded_bytes + self.columns.memory_bytes() + size_of::<DocId>() * listed
+        self.loaded_bytes
+            + self.columns.memory_bytes()
+            + self.sketches.memory_bytes()
+            + size_of::<DocId>() * listed
     }
 
     pub(super) fn unembedded(&self) -> MutexGuard<'_, Vec<DocId>> {
@@ -170,6 +193,34 @@ impl Segment {
     pub(super) fn vector_id(&self, doc: DocId) -> Option<VectorId> {
         let number = usize::try_from(self.embedders.get_val(doc)).ok()?.checked_sub(1)?;
         Some(VectorId::new(*Embedder::ALL.get(number)?, self.embedded.get_val(doc)))
+    }
+
+    pub(super) fn id(&self) -> String {
+        self.reader.segment_id().uuid_string()
+    }
+
+    /// The graphs that can be built and have not been ordered yet. Those of semantic buckets need
+    /// `vectors`, which is `None` while any are being made.
+    pub(super) fn take_orders(&self, vectors: Option<&Vectors>) -> Vec<Order> {
+        let is_new = |part: usize| !self.is_ordered[part].swap(true, Ordering::Relaxed);
+        let mut orders = Vec::new();
+        if is_new(0) {
+            orders.extend(self.sketches.orders(&self.id()));
+        }
+        let Some(vectors) = vectors.filter(|_| self.unembedded().is_empty() && is_new(1)) else {
+            return orders;
+        };
+        let order = |(&bucket, slot): (&BucketId, &GraphSlot)| {
+            let own = self.reader.doc_ids_alive();
+            let own = own.filter(|&doc| slot_of(self.slots.get_val(doc)).1 == bucket);
+            let ids = own.filter_map(|doc| Some((doc, self.vector_id(doc)?)));
+            let points = ids.map(|(doc, id)| Some(vectors.get(id)?.point(doc)));
+            let points = points.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())?;
+            let name = (self.id(), bucket.0.into());
+            Some(Order { slot: slot.clone(), name, metric: Metric::Cosine, points })
+        };
+        orders.extend(self.graphs.iter().filter_map(order));
+        orders
     }
 
     /// O(documents), unless the scope was seen recently and no document has expired since.

@@ -21,6 +21,7 @@ use tantivy::DocAddress;
 
 use super::embedder::{self, EmbedRequest, Report};
 use super::engine::{Engine, text};
+use super::graph::Builder;
 use super::guarded;
 use super::queries::Queries;
 use super::segment::Segment;
@@ -53,6 +54,7 @@ struct IndexThread<'a> {
     shared: &'a Arc<Shared>,
     indexer: Indexer<Engine>,
     queries: Queries,
+    graphs: Builder,
     model_dir: PathBuf,
     /// The embedder's thread, once something had to be embedded.
     embedder: Option<(Sender<EmbedRequest>, JoinHandle<()>)>,
@@ -145,6 +147,7 @@ pub(crate) fn run(shared: &Arc<Shared>, folder: &Path, model_dir: PathBuf) {
         shared,
         indexer: Indexer::new(engine, checkpoint),
         queries: Queries::default(),
+        graphs: Builder::default(),
         model_dir,
         embedder: None,
         embedding: BTreeSet::new(),
@@ -229,7 +232,19 @@ impl IndexThread<'_> {
             let _ = self.indexer.index().overflow.flush();
         }
         self.sweep(now);
-        self.request_embeddings()
+        self.request_embeddings()?;
+        self.order_graphs()
+    }
+
+    fn order_graphs(&mut self) -> Result<(), String> {
+        let engine = self.indexer.index();
+        let (vectors, segments) = (engine.vectors.read(), engine.segments());
+        let complete = vectors.as_ref().filter(|_| self.embedding.is_empty());
+        for order in segments.iter().flat_map(|segment| segment.take_orders(complete)) {
+            let live = segments.iter().map(Segment::id).collect();
+            self.graphs.submit(order, engine.folder().join("text/graphs"), live)?;
+        }
+        Ok(())
     }
 
     fn on_report(&mut self, now: Mono, report: Report) -> Result<(), String> {

@@ -14,7 +14,9 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use peerage_core::api::search::{Embedder, Score};
 use peerage_core::hash::Fingerprint;
+use tantivy::DocId;
 
+use super::graph::Point;
 use super::to_score;
 
 /// Names the vector of a text under one embedder.
@@ -24,7 +26,7 @@ pub(super) struct VectorId(u64);
 /// A vector, scaled so that its largest number is 127 or -127.
 #[derive(Debug)]
 pub(super) struct Vector {
-    numbers: Box<[i8]>,
+    numbers: Arc<[i8]>,
     length: f32,
 }
 
@@ -73,7 +75,12 @@ impl Vector {
         Self::new(vector.iter().map(scale).collect())
     }
 
-    fn new(numbers: Box<[i8]>) -> Self {
+    /// Its length does not matter to a cosine.
+    pub(super) fn point(&self, doc: DocId) -> Point {
+        Point { doc, step: 1.0, numbers: Arc::clone(&self.numbers) }
+    }
+
+    fn new(numbers: Arc<[i8]>) -> Self {
         Self { length: dot(&numbers, &numbers).sqrt(), numbers }
     }
 }
@@ -100,6 +107,10 @@ impl Vectors {
 
     pub(super) fn contains(&self, id: VectorId) -> bool {
         self.by_id.contains_key(&id)
+    }
+
+    pub(super) fn get(&self, id: VectorId) -> Option<&Vector> {
+        self.by_id.get(&id)
     }
 
     /// `None` = there is no such vector yet.
@@ -195,7 +206,7 @@ fn record(id: VectorId, vector: &Vector) -> Vec<u8> {
 /// Integer arithmetic gives the same sum on every machine. It wraps, so that it is vectorised; it
 /// cannot overflow below 130,000 dimensions.
 #[expect(clippy::cast_precision_loss, reason = "seven digits are enough")]
-fn dot(left: &[i8], right: &[i8]) -> f32 {
+pub(super) fn dot(left: &[i8], right: &[i8]) -> f32 {
     let products = left.iter().zip(right).map(|(&a, &b)| i32::from(a).wrapping_mul(i32::from(b)));
     products.fold(0, i32::wrapping_add) as f32
 }

@@ -47,6 +47,7 @@ pub(crate) enum CommandKind {
     Abort,
     Retry,
     Json,
+    Fields,
 }
 
 /// A set of those kinds.
@@ -67,7 +68,7 @@ impl CommandKind {
 
 impl CommandKinds {
     /// The names in scenario files and on the command line, in the order of the kinds.
-    pub const NAMES: [&str; 19] = [
+    pub const NAMES: [&str; 20] = [
         "get",
         "set",
         "del",
@@ -87,6 +88,7 @@ impl CommandKinds {
         "abort",
         "retry",
         "json",
+        "fields",
     ];
     const ALL: Self = Self((1 << Self::NAMES.len()) - 1);
 

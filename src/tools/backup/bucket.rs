@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use peerage_client::Call;
+use peerage_core::api::search::documents::ListedIndex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -46,6 +47,8 @@ pub(crate) struct Settings {
     pub(crate) embed_fields: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) search_prefixes: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ft_indexes: Vec<ListedIndex>,
 }
 
 /// A merge rule.
@@ -110,7 +113,7 @@ impl Settings {
     }
 
     /// Every setting but the rules, with its name. The pattern makes a new one fail to compile.
-    fn named(&self) -> [(&'static str, String); 16] {
+    fn named(&self) -> [(&'static str, String); 17] {
         let Self {
             level,
             r,
@@ -129,6 +132,7 @@ impl Settings {
             search_fields,
             embed_fields,
             search_prefixes,
+            ft_indexes,
         } = self;
         let number = |it: &Option<u64>| it.map_or(String::from("unset"), |it| it.to_string());
         [
@@ -148,6 +152,7 @@ impl Settings {
             ("search_fields", format!("{search_fields:?}")),
             ("embed_fields", format!("{embed_fields:?}")),
             ("search_prefixes", format!("{search_prefixes:?}")),
+            ("ft_indexes", json!(ft_indexes).to_string()),
         ]
     }
 
@@ -200,6 +205,15 @@ impl Settings {
         let mut calls: Vec<Call> = rules.chain(new.map(|it| rule(&it.prefix, &it.merge))).collect();
         // A convergent bucket has no rules, so they go before it becomes one, and come afterwards.
         calls.insert(if was_convergent { 0 } else { calls.len() }, policy);
+        let indexes = self.changed_indexes(now.map_or(&[], |now| &now.ft_indexes));
+        calls.extend(indexes.iter().map(|it| set().json("ft_index", &json!(it).to_string())));
         calls
+    }
+
+    /// The indexes of `now` that must go, without their definitions, and then the new ones.
+    fn changed_indexes(&self, now: &[ListedIndex]) -> Vec<ListedIndex> {
+        let gone = now.iter().filter(|old| !self.ft_indexes.contains(old));
+        let gone = gone.map(|old| ListedIndex { name: old.name.clone(), ..ListedIndex::default() });
+        gone.chain(self.ft_indexes.iter().filter(|new| !now.contains(new)).cloned()).collect()
     }
 }

@@ -2,17 +2,18 @@
 //!
 //! An id that starts with its creation time (UUID version 7, RFC 9562) lets a node tell whether it
 //! would still remember that id. Ids that nodes generate for clients have a distinct format: no
-//! client can have sent one before, so nodes do not record them.
+//! client can have sent one before, so nodes keep them only briefly, and only in memory.
 //!
 //! # Retries of plain writes
 //!
-//! A replica that has applied or received the write returns the first result. Outside convergent
-//! buckets, a replica that has not seen the id applies the write again. Both attempts carry the
-//! same fingerprint, so reads return them as one value, and a write that sees both leaves one. The
-//! replica first asks the others about the id if the request deletes without a context, changes an
-//! expiry, or has an id over a second old. This stops an attempt that was stuck in a paused node
-//! from undoing later writes. It does not ask at level `one`. An id that is older than the
-//! replicas remember has an unknown outcome.
+//! A replica that has applied or received the write returns the first result. At `strict`, one that
+//! has not seen the id passes a `SET` on to the consensus log. Otherwise, outside convergent
+//! buckets, it applies the write again. Both attempts carry the same fingerprint, so reads return
+//! them as one value, and a write that sees both leaves one. The replica first asks the others
+//! about the id if the request deletes without a context, changes an expiry, or has an id over a
+//! second old. This stops an attempt that was stuck in a paused node from undoing later writes. It
+//! does not ask at level `one`. An id that is older than the replicas remember has an unknown
+//! outcome.
 //!
 //! `BULK_SET`, MSET and a multi-key `DEL` use one id for all their keys.
 //!

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::schema::IndexSchema;
 use crate::api::Fault;
 use crate::hash::Fingerprint;
 use crate::limits::{FIELD_LIST_MAX, FIELD_PATH_BYTES_MAX};
@@ -47,6 +48,8 @@ pub struct FieldChoice {
     pub(crate) embedded: Vec<String>,
     /// The keys begin with one of these; empty = all keys.
     pub(crate) prefixes: Vec<String>,
+    /// Only a document index has one. It decides the fields instead.
+    pub(crate) schema: Option<Box<IndexSchema>>,
 }
 
 /// A change of a [`FieldChoice`]. What is `None` stays as it is.
@@ -68,6 +71,14 @@ impl Sort {
 }
 
 impl FieldChoice {
+    pub(crate) fn of_schema(schema: IndexSchema) -> Self {
+        Self {
+            prefixes: schema.prefixes.clone(),
+            schema: Some(Box::new(schema)),
+            ..Self::default()
+        }
+    }
+
     /// The fields that are embedded; empty = all.
     pub(crate) fn embedded(&self) -> &[String] {
         if self.embedded.is_empty() { &self.searched } else { &self.embedded }
@@ -83,6 +94,7 @@ impl FieldChoice {
             searched: change.searched.as_ref().unwrap_or(&self.searched).clone(),
             embedded: change.embedded.as_ref().unwrap_or(&self.embedded).clone(),
             prefixes: change.prefixes.as_ref().unwrap_or(&self.prefixes).clone(),
+            schema: None,
         }
     }
 
@@ -95,7 +107,7 @@ impl FieldChoice {
                 digest.add(name.as_bytes());
             }
         }
-        digest.finish()
+        digest.finish() ^ self.schema.as_ref().map_or(0, |schema| schema.digest)
     }
 }
 

@@ -15,7 +15,10 @@
 //! The order and the counts come from the index. A value that changes during the search, and still
 //! matches, is shown at its old position.
 
+pub mod documents;
 pub mod fields;
+pub mod schema;
+pub mod vectors;
 
 use std::collections::BTreeMap;
 
@@ -28,6 +31,7 @@ use super::{BucketChange, Fault};
 use crate::causality::{PartitionClock, has_expired};
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId};
 use crate::limits::SEARCH_BUCKETS_MAX;
+use documents::{DocumentChange, DocumentSearch, Documents, Row};
 use fields::{Counts, FieldChange, Refinement};
 
 /// The newline-JSON commands that read an index. They may carry a session.
@@ -67,7 +71,7 @@ pub(crate) const LANGUAGES: [&str; 18] = [
 /// A BM25 score or a cosine, in millionths. Integers rank the same on every machine.
 pub type Score = i64;
 /// The score 1.0.
-pub(crate) const SCORE_ONE: Score = 1_000_000;
+pub const SCORE_ONE: Score = 1_000_000;
 
 /// A request to the search index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +113,8 @@ pub(crate) enum Goal {
     Rebuild,
     /// Creates or changes a bucket, with its search settings. Answer: `Reply::Defined`.
     Define(Definition),
+    /// A page of the matches in a document index. It has its own limit.
+    Documents(Box<DocumentSearch>),
 }
 
 /// A query as the client wrote it. Each node parses it, so no tree is ever read from a peer.
@@ -129,6 +135,8 @@ pub enum Syntax {
     Phrase,
     /// The text is the beginning of a word.
     Prefix,
+    /// The language of `FT.SEARCH`.
+    Redis,
 }
 
 /// The text to embed.
@@ -164,6 +172,7 @@ pub(crate) enum Results {
     NoKey,
     /// The rebuild has begun.
     Rebuilding,
+    Documents(Box<Documents>),
 }
 
 /// The best matches, best first.
@@ -276,6 +285,9 @@ pub struct Definition {
     /// A change of the whole cluster. With it, no other field counts.
     #[serde(skip)]
     pub(crate) redis: Option<Box<RedisSettings>>,
+    /// A change of a document index. With it, no other field counts.
+    #[serde(skip)]
+    pub(crate) documents: Option<Box<DocumentChange>>,
     /// With it, only the bucket's name counts.
     #[serde(skip)]
     pub(crate) conversion: Option<Box<ConversionStep>>,
@@ -329,6 +341,10 @@ impl Language {
         (0..).map(Self).take(1 + LANGUAGES.len())
     }
 
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::all().find(|language| language.name().eq_ignore_ascii_case(name))
+    }
+
     /// Its index in [`LANGUAGES`]; `None` = words are not stemmed.
     pub(crate) fn index(self) -> Option<usize> {
         usize::from(self.0).checked_sub(1).filter(|&index| index < LANGUAGES.len())
@@ -368,7 +384,7 @@ impl Indexes {
         let old = self.of(bucket);
         let is_first =
             change.kind.is_some_and(|kind| kind != IndexKind::Off) && !self.0.contains_key(&bucket);
-        let english = Language::all().find(|it| is_first && it.name() == "english");
+        let english = Language::named("english").filter(|_| is_first);
         let new = IndexSettings {
             kind: change.kind.unwrap_or(old.kind),
             language: change.language.or(english).unwrap_or(old.language),
@@ -403,11 +419,17 @@ impl Definition {
     }
 
     pub(crate) fn of_redis(change: RedisSettings) -> Self {
-        let bucket = BucketChange {
-            name: crate::hash::DEFAULT_BUCKET.to_owned(),
-            ..BucketChange::default()
-        };
-        Self { redis: Some(Box::new(change)), ..bucket.into() }
+        Self { redis: Some(Box::new(change)), ..Self::of_cluster() }
+    }
+
+    pub(crate) fn of_documents(change: DocumentChange) -> Self {
+        Self { documents: Some(Box::new(change)), ..Self::of_cluster() }
+    }
+
+    /// Changes nothing, and names a bucket that always exists.
+    fn of_cluster() -> Self {
+        let name = crate::hash::DEFAULT_BUCKET.to_owned();
+        BucketChange { name, ..BucketChange::default() }.into()
     }
 
     pub(crate) fn settling() -> Self {
@@ -438,6 +460,7 @@ impl From<BucketChange> for Definition {
             removes: false,
             step: None,
             redis: None,
+            documents: None,
             conversion: None,
             only_settles: false,
         }
@@ -471,6 +494,11 @@ impl Searched {
     /// The hits, if it is a reply that has some.
     pub(crate) fn hits(&self) -> &[Hit] {
         if let Results::Hits(hits) = &self.results { &hits.hits } else { &[] }
+    }
+
+    /// The same for the rows of `FT.SEARCH`.
+    pub(crate) fn rows(&self) -> &[Row] {
+        if let Results::Documents(found) = &self.results { &found.rows } else { &[] }
     }
 
     /// Removes the hits whose matching values have all expired since they were read.

@@ -89,7 +89,7 @@ impl Layout {
     pub(crate) fn field_choice(&self, bucket: BucketId) -> FieldChoice {
         let (searched, embedded) = self.extension.fields.get(&bucket).cloned().unwrap_or_default();
         let prefixes = self.extension.search_prefixes.get(&bucket).cloned().unwrap_or_default();
-        FieldChoice { searched, embedded, prefixes }
+        FieldChoice { searched, embedded, prefixes, schema: None }
     }
 
     /// Applies a bucket change, and returns whether anything changed. After an error nothing has.

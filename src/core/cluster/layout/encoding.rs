@@ -12,7 +12,7 @@
 //! | 4 | `redis` and `conversions` |
 //! | 5 | `allow_mult` |
 //! | 6 | nothing |
-//! | 7 | `search_prefixes` |
+//! | 7 | `search_prefixes` and `documents` |
 //!
 //! What a level lacks has its default. Every part is encoded by position, and never changes.
 //!
@@ -68,7 +68,7 @@ impl Serialize for Layout {
             parts.serialize_element(&extension.allow_mult)?;
         }
         if level >= 7 {
-            parts.serialize_element(&extension.search_prefixes)?;
+            parts.serialize_element(&(&extension.search_prefixes, &extension.documents))?;
         }
         parts.end()
     }
@@ -115,7 +115,8 @@ impl<'de> Visitor<'de> for LayoutVisitor {
             layout.extension.allow_mult = parts.next_element()?.ok_or_else(truncated)?;
         }
         if level >= 7 {
-            layout.extension.search_prefixes = parts.next_element()?.ok_or_else(truncated)?;
+            (layout.extension.search_prefixes, layout.extension.documents) =
+                parts.next_element()?.ok_or_else(truncated)?;
         }
         layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         Ok(layout)

@@ -75,6 +75,7 @@ impl Layout {
         self.extension.indexes.remove(id);
         self.extension.fields.remove(&id);
         self.extension.search_prefixes.remove(&id);
+        self.extension.documents.remove_bucket(id);
         self.extension.conversions.remove(&id);
         self.buckets.remove(id);
         Ok(true)

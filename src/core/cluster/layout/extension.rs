@@ -10,6 +10,7 @@ use crate::api::Mode;
 use crate::api::conversion::Conversion;
 use crate::api::redis_settings::RedisSettings;
 use crate::api::search::Indexes;
+use crate::api::search::documents::DocumentIndexes;
 use crate::causality::NodeId;
 use crate::cluster::ring::RingState;
 use crate::hash::BucketId;
@@ -48,6 +49,9 @@ pub struct Extension {
     /// The buckets whose index has only the keys with certain prefixes.
     #[serde(skip)]
     pub(crate) search_prefixes: BTreeMap<BucketId, Vec<String>>,
+    /// The indexes of the `FT` commands.
+    #[serde(skip)]
+    pub(crate) documents: DocumentIndexes,
 }
 
 impl Extension {

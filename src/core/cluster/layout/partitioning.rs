@@ -68,6 +68,9 @@ impl Layout {
         if let Some(change) = &definition.redis {
             return Ok(self.change_redis(change));
         }
+        if let Some(change) = &definition.documents {
+            return self.change_documents(change);
+        }
         if let Some(step) = &definition.conversion {
             return self.convert(definition, step);
         }

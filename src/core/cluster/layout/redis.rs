@@ -1,6 +1,7 @@
 //! The part of a layout that says how the cluster presents itself to Redis clients.
 
 use crate::api::redis_settings::RedisSettings;
+use crate::api::search::documents::DocumentChange;
 use crate::api::{BucketChange, Fault, PlacedBucket, Rejection, databases};
 use crate::cluster::Layout;
 use crate::hash::BucketId;
@@ -10,14 +11,31 @@ impl Layout {
     /// Makes a new cluster stand in for one Redis server.
     pub(crate) fn begin_standalone(&mut self) {
         for number in 1..DATABASES {
-            // With an entry, a database is listed and backed up with its policy.
-            let change = BucketChange { name: format!("db{number}"), ..BucketChange::default() };
-            self.change_bucket(&change).expect("a new cluster has room for its databases");
+            self.list_database(number).expect("a new cluster has room for its databases");
         }
         self.extension.partitioning.single.extend(databases());
         // A request may have been decoded before the node had a layout.
         self.extension.partitioning.changed.extend(databases());
         self.extension.redis.is_standalone = Some(true);
+    }
+
+    /// Gives a database an entry, with which it is listed and backed up with its policy.
+    fn list_database(&mut self, number: usize) -> Result<bool, Fault> {
+        self.change_bucket(&BucketChange { name: format!("db{number}"), ..BucketChange::default() })
+    }
+
+    /// Changes a document index, and returns whether anything changed. After an error nothing has.
+    pub(super) fn change_documents(&mut self, change: &DocumentChange) -> Result<bool, Fault> {
+        self.buckets.exists(change.bucket).then_some(()).ok_or(Fault::NoBucket)?;
+        let mut documents = self.extension.documents.clone();
+        if !documents.change(change)? {
+            return Ok(false);
+        }
+        if let Some(number @ 1..) = databases().iter().position(|&id| id == change.bucket) {
+            self.list_database(number)?;
+        }
+        self.extension.documents = documents;
+        Ok(true)
     }
 
     /// The placement of the database that MOVE or COPY writes to, and its limit on values.

@@ -19,6 +19,8 @@ pub(crate) enum Control {
     Exec,
     Flushall,
     Flushdb,
+    /// A command on a document index.
+    Ft,
     Function,
     Hello,
     Info,
@@ -159,6 +161,39 @@ pub(super) const SERVER: &[Command] = &[
         .keys(0, 0, 0)
         .group(Group::Node)
         .says("", "returns the cluster's Unix time as seconds and microseconds"),
+];
+
+pub(super) const SEARCH: &[Command] = &[
+    control("ft._list", 1, Group::Read, Control::Ft).says("", "returns the names of the indexes"),
+    control("ft.aggregate", -3, Group::Read, Control::Ft).says(
+        "index query [ADDSCORES] [LOAD count field ...] \
+         [GROUPBY count field ... [REDUCE function count [field] [AS name]]] \
+         [APPLY expression AS name] [FILTER expression] [SORTBY count field [ASC|DESC] ...] \
+         [LIMIT offset count] [WITHCURSOR] [PARAMS count name value ...] [DIALECT dialect]",
+        "groups, transforms and sorts the matches of a query",
+    ),
+    control("ft.aliasadd", 3, Group::Write, Control::Ft)
+        .says("alias index", "gives an index a further name"),
+    control("ft.aliasdel", 2, Group::Removal, Control::Ft).says("alias", "removes an alias"),
+    control("ft.aliasupdate", 3, Group::Write, Control::Ft)
+        .says("alias index", "like FT.ALIASADD, but takes the alias from any other index"),
+    control("ft.alter", -6, Group::Write, Control::Ft)
+        .says("index SCHEMA ADD field [AS name] type [option ...]", "adds fields to an index"),
+    control("ft.create", -5, Group::Write, Control::Ft).says(
+        "index [ON HASH|JSON] [PREFIX count prefix ...] [LANGUAGE language] \
+         [STOPWORDS count word ...] SCHEMA field [AS name] TEXT|TAG|NUMERIC|VECTOR [option ...]",
+        "indexes fields of hashes or JSON documents",
+    ),
+    control("ft.dropindex", -2, Group::Removal, Control::Ft)
+        .says("index [DD]", "removes an index, and with DD its documents"),
+    control("ft.info", 2, Group::Read, Control::Ft)
+        .says("index", "returns the definition of an index and its number of documents"),
+    control("ft.search", -3, Group::Read, Control::Ft).says(
+        "index query [NOCONTENT] [VERBATIM] [NOSTOPWORDS] [WITHSCORES] [RETURN count field ...] \
+         [SORTBY field [ASC|DESC]] [LIMIT offset count] [PARAMS count name value ...] \
+         [DIALECT dialect]",
+        "finds the documents of an index by words, tags, numbers or vectors",
+    ),
 ];
 
 pub(super) const KEYSPACE: &[Command] = &[

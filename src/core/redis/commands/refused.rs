@@ -11,7 +11,7 @@ use super::{Command, Route};
 const COMPARISON: &str = "use DELEX with IFEQ, which compares the value itself";
 const HYPERLOGLOG: &str = "it tests the internals of Redis; GET returns the registers";
 const ADMIN: &str = "it comes in a later version; use INFO";
-const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
+const SEARCH: &str = "use FT.SEARCH or KV.SEARCH, which find values by words, fields or vectors";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
 const DATABASES: &str = "databases are separate buckets, which keep their names; use MOVE";
 
@@ -32,12 +32,10 @@ pub(super) const REFUSED: &[(&str, &[&str])] = &[
     (DUMPS, &["migrate"]),
     (REPLICATION, &["failover", "psync", "replicaof", "restore-asking", "slaveof"]),
     (SEARCH, &[
-        "ft._list", "ft.aggregate", "ft.aliasadd", "ft.aliasdel", "ft.aliasupdate", "ft.alter",
-        "ft.config", "ft.create", "ft.cursor", "ft.dictadd", "ft.dictdel", "ft.dictdump",
-        "ft.dropindex", "ft.explain", "ft.info", "ft.profile", "ft.search", "ft.spellcheck",
-        "ft.sugadd", "ft.sugdel", "ft.sugget", "ft.suglen", "ft.syndump", "ft.synupdate",
-        "ft.tagvals", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vlinks", "vrandmember",
-        "vrem", "vsetattr", "vsim",
+        "ft.config", "ft.cursor", "ft.dictadd", "ft.dictdel", "ft.dictdump",
+        "ft.explain", "ft.hybrid", "ft.profile", "ft.spellcheck", "ft.sugadd", "ft.sugdel",
+        "ft.sugget", "ft.suglen", "ft.syndump", "ft.synupdate", "ft.tagvals", "vadd", "vcard",
+        "vdim", "vemb", "vgetattr", "vinfo", "vlinks", "vrandmember", "vrem", "vsetattr", "vsim",
     ]),
     (OWN, &["kv.ring"]),
     (COMPARISON, &["delifeq", "digest"]),

@@ -30,6 +30,7 @@ const FAMILIES: &[(&str, &[Command])] = &[
     ("generic", keys::dumps::COMMANDS),
     ("generic", inspection::COMMANDS),
     ("generic", control::KEYSPACE),
+    ("search", control::SEARCH),
     ("scripting", script::COMMANDS),
     ("transactions", control::TRANSACTIONS),
     ("pubsub", control::PUBSUB),

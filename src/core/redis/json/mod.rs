@@ -27,9 +27,9 @@ mod tests;
 pub(super) use canonical::Fragment;
 pub use canonical::canonical;
 pub(super) use edit::{Edits, merged};
-pub(super) use node::{Node, Shape};
+pub(crate) use node::{Node, Shape};
 pub(super) use number::Number;
-pub(super) use path::Path;
+pub(crate) use path::Path;
 
 /// The bytes of new text that count as one step, which stands for their memory too.
 pub(super) const STEP_BYTES: usize = 4;

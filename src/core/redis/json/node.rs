@@ -13,8 +13,8 @@ use crate::redis::eval::Meter;
 const SCANNED_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::redis) struct Node<'a> {
-    pub(in crate::redis) text: &'a [u8],
+pub(crate) struct Node<'a> {
+    pub(crate) text: &'a [u8],
     /// The text of its name with the quotation marks, if it is a member; otherwise empty.
     pub(super) name: &'a [u8],
     /// The position of `text` in the document.
@@ -24,7 +24,7 @@ pub(in crate::redis) struct Node<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::redis) enum Shape {
+pub(crate) enum Shape {
     Null,
     Boolean,
     Number,
@@ -35,7 +35,7 @@ pub(in crate::redis) enum Shape {
 
 /// The elements of an array, or the members of an object. They end early once the meter is
 /// exhausted, which aborts the transaction when its current command returns.
-pub(in crate::redis) struct Children<'a, 'm> {
+pub(crate) struct Children<'a, 'm> {
     parent: Node<'a>,
     /// The position of the next child in the parent's text.
     offset: usize,
@@ -60,7 +60,7 @@ impl<'a> Node<'a> {
         Self { text, name: &[], start: 0, levels: 0 }
     }
 
-    pub(in crate::redis) fn shape(self) -> Shape {
+    pub(crate) fn shape(self) -> Shape {
         match self.text {
             [b'{', .., b'}'] => Shape::Object,
             [b'[', .., b']'] => Shape::Array,
@@ -95,7 +95,7 @@ impl<'a> Node<'a> {
         matches!(self.shape(), Shape::Array | Shape::Object)
     }
 
-    pub(in crate::redis) fn is_true(self) -> bool {
+    pub(crate) fn is_true(self) -> bool {
         self.text == b"true"
     }
 
@@ -104,7 +104,7 @@ impl<'a> Node<'a> {
     }
 
     /// The bytes that a string stands for.
-    pub(in crate::redis) fn string(self) -> Cow<'a, [u8]> {
+    pub(crate) fn string(self) -> Cow<'a, [u8]> {
         unquoted(self.text)
     }
 
@@ -113,7 +113,7 @@ impl<'a> Node<'a> {
         unquoted(self.name)
     }
 
-    pub(in crate::redis) fn children(self, meter: &Meter) -> Children<'a, '_> {
+    pub(crate) fn children(self, meter: &Meter) -> Children<'a, '_> {
         let has_any = self.is_container() && self.levels < DOCUMENT_DEPTH_MAX;
         Children { parent: self, offset: if has_any { 1 } else { self.text.len() }, meter }
     }

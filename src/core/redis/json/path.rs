@@ -23,7 +23,7 @@ const SHOWN_BYTES_MAX: usize = 128;
 const DELIMITERS: &str = ".[]()*,'\"<>=!&|";
 
 #[derive(Debug)]
-pub(in crate::redis) struct Path<'a> {
+pub(crate) struct Path<'a> {
     text: &'a str,
     segments: Vec<Segment>,
 }
@@ -32,7 +32,7 @@ impl<'a> Path<'a> {
     /// The path of a command that names none.
     pub(in crate::redis) const DEFAULT: Self = Self { text: ".", segments: Vec::new() };
 
-    pub(in crate::redis) fn parse(text: &'a [u8], meter: &Meter) -> Result<Self, Refusal> {
+    pub(crate) fn parse(text: &'a [u8], meter: &Meter) -> Result<Self, Refusal> {
         if text.len() > DOCUMENT_PATH_BYTES_MAX {
             return Err(error(&format!("a path may have at most {DOCUMENT_PATH_BYTES_MAX} bytes")));
         }
@@ -71,8 +71,15 @@ impl<'a> Path<'a> {
         self.segments.is_empty()
     }
 
+    /// Whether it has only names and indexes, and so selects at most one value.
+    pub(crate) fn is_single(&self) -> bool {
+        let is_single =
+            |it: &Segment| matches!(it, Segment::Selector(Selector::Name(_) | Selector::Index(_)));
+        self.segments.iter().all(is_single)
+    }
+
     /// The values that it selects in a document. One may be there several times.
-    pub(in crate::redis) fn select<'d>(
+    pub(crate) fn select<'d>(
         &self,
         document: &'d [u8],
         meter: &Meter,
@@ -87,9 +94,7 @@ impl<'a> Path<'a> {
         document: &'d [u8],
         meter: &Meter,
     ) -> Result<Option<(Node<'d>, Vec<u8>)>, Refusal> {
-        let is_single =
-            |it: &Segment| matches!(it, Segment::Selector(Selector::Name(_) | Selector::Index(_)));
-        if !self.segments.iter().all(is_single) {
+        if !self.is_single() {
             return Err(error(
                 "wrong static path: only names and indexes can lead to a new member",
             ));

@@ -15,7 +15,12 @@ const NOT_DRAWN: &[(&str, &str)] = &[
     ("they need two requests on one connection, which SP1 and K1 check", "unwatch watch"),
     (
         "they visit all keys of a database, and not at one instant",
-        "dbsize flushall flushdb keys kv.conflicts kv.search kv.verify randomkey scan",
+        "dbsize flushall flushdb ft.aggregate ft.info ft.search keys kv.conflicts kv.search \
+         kv.verify randomkey scan",
+    ),
+    (
+        "they concern the definitions of indexes, which are part of the layout",
+        "ft._list ft.aliasadd ft.aliasdel ft.aliasupdate ft.alter ft.create ft.dropindex",
     ),
     (
         "they show versions and replicas, which a serial run does not have",

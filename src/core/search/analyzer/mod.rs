@@ -57,8 +57,12 @@ pub fn truncated(text: &str, bytes_max: usize) -> &str {
 
 /// Identifies an indexed text, which the index does not store.
 pub fn text_hash(text: &str) -> u64 {
+    bytes_hash(text.as_bytes())
+}
+
+pub(super) fn bytes_hash(bytes: &[u8]) -> u64 {
     let mut hash = Fingerprint::default();
-    hash.add(text.as_bytes());
+    hash.add(bytes);
     hash.finish()
 }
 

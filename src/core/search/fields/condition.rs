@@ -35,6 +35,24 @@ use crate::search::warning::Warning;
 pub enum Condition {
     Words(Leaf),
     Within(Span),
+    /// The encoded value has these bytes at its end, or anywhere after its kind.
+    EndsWith(Vec<u8>),
+    Contains(Vec<u8>),
+}
+
+impl Condition {
+    /// Whether an encoded value passes. None passes a test of words.
+    pub fn admits(&self, value: &[u8]) -> bool {
+        let text = value.get(1..).unwrap_or_default();
+        match self {
+            Self::Words(_) => false,
+            Self::Within(span) => span.start[..] <= *value && *value < span.end[..],
+            Self::EndsWith(end) => text.ends_with(end),
+            Self::Contains(part) => {
+                part.is_empty() || text.windows(part.len()).any(|it| it == part)
+            }
+        }
+    }
 }
 
 /// Reads the conditions on one field.
@@ -171,7 +189,7 @@ impl Reader<'_> {
             return Ok(self.within(scalar::exactly(scalar::of_string(text))));
         }
         if let Some(start) = text.strip_suffix('*') {
-            let spelled = self.on_field(Query::Leaf(Leaf::Prefix(start.to_owned())));
+            let spelled = Query::Leaf(Leaf::Prefix(start.to_owned())).in_field(self.field);
             let is_numeric = self.is_typed() && !self.kinds.has(Kind::Text);
             return Ok(if is_numeric { spelled } else { self.beginning(start) });
         }
@@ -242,20 +260,9 @@ impl Reader<'_> {
     }
 
     fn or_words(&self, whole: Query, words: Option<Query>) -> Query {
-        Query::any(words.map(|words| self.on_field(words)).into_iter().chain([whole]).collect())
-    }
-
-    /// Makes a query by words look only at this field.
-    fn on_field(&self, query: Query) -> Query {
-        let each = |parts: Vec<Query>| parts.into_iter().map(|it| self.on_field(it)).collect();
-        match query {
-            Query::Leaf(leaf) => Query::Field(self.field.to_owned(), Condition::Words(leaf)),
-            Query::All { include, exclude } => {
-                Query::All { include: each(include), exclude: each(exclude) }
-            }
-            Query::Any(parts) => Query::Any(each(parts)),
-            Query::Field(..) => query,
-        }
+        Query::any(
+            words.map(|words| words.in_field(self.field)).into_iter().chain([whole]).collect(),
+        )
     }
 
     /// Warns if a comparison with a number or date passes over values that are text.
@@ -281,7 +288,7 @@ impl Reader<'_> {
                 self.kinds.has(Kind::Text)
                     || self.is_typed() && !start.contains(char::is_alphabetic)
             }
-            Query::Field(_, Condition::Words(_)) | Query::Leaf(_) => self.kinds.has(Kind::Text),
+            Query::Field(..) | Query::Leaf(_) => self.kinds.has(Kind::Text),
             Query::All { include, .. } => include.iter().all(|part| self.can_match(part)),
             Query::Any(parts) => parts.iter().any(|part| self.can_match(part)),
         }

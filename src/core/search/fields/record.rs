@@ -11,10 +11,12 @@ use super::json::{Event, events};
 use super::scalar::{self, Kind};
 use crate::api::search::Language;
 use crate::api::search::fields::{FieldChoice, Sort};
+use crate::api::search::vectors::VectorField;
 use crate::limits::{
     EMBEDDED_BYTES_MAX, FIELD_DEPTH_MAX, FIELD_NAMES_MAX, FIELD_PATH_BYTES_MAX, FIELD_VALUES_MAX,
 };
 use crate::search::analyzer::{Stemmed, Word, stemmed, text_hash, truncated};
+use crate::search::documents;
 
 /// A value, ready to be indexed.
 #[derive(Debug, Default)]
@@ -26,8 +28,10 @@ pub struct Record {
     /// The range of each of them in `text`. A phrase lies within one.
     pub(crate) pieces: Vec<Range<usize>>,
     /// The text that is embedded, if it is not `text`.
-    embedded: Option<String>,
+    pub(in crate::search) embedded: Option<String>,
     pub parts: Vec<Part>,
+    /// In a document index: the vectors, each with its field and the name of that.
+    pub vectors: Vec<(String, VectorField, Vec<f32>)>,
     /// Whether some of its fields are left out.
     pub exceeds_limits: bool,
 }
@@ -56,8 +60,11 @@ struct Builder<'a> {
 }
 
 impl Record {
-    /// `None` if the value is not UTF-8.
+    /// `None` if the value is not UTF-8, or does not fit the schema of its document index.
     pub fn new(value: &[u8], choice: &FieldChoice) -> Option<Self> {
+        if let Some(schema) = &choice.schema {
+            return documents::record(value, schema);
+        }
         let text = str::from_utf8(value).ok()?;
         let Some(events) = events(text) else {
             let text = text.to_owned();

@@ -94,6 +94,7 @@ fn the_conditions_of_a_question_become_its_filter() {
 fn a_bucket_chooses_the_fields_to_search_and_to_embed() {
     let names = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
     let choice = FieldChoice {
+        schema: None,
         searched: names(&["a", "c"]),
         embedded: names(&["c", "ab"]),
         prefixes: Vec::new(),

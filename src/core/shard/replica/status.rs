@@ -6,7 +6,8 @@
 //! (`calls/health.rs`).
 //!
 //! Every replica merges the deletes of other replicas, whatever its status. One that is starting or
-//! rebuilding also stores and acknowledges their writes, so it counts for a write quorum.
+//! rebuilding also stores and acknowledges their writes, so it counts for a write quorum. Only a
+//! tentative write is refused during a rebuild.
 //! A full one still votes, is a source for new owners, and purges the partitions that it gives up.
 
 use Condition::{

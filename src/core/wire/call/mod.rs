@@ -11,6 +11,7 @@ mod isolation;
 mod length;
 mod names;
 pub(super) mod pages;
+pub(super) mod removal;
 pub(super) mod sharing;
 pub(super) mod witness;
 
@@ -25,6 +26,7 @@ use super::stats::CommandId;
 use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::access::scope::AccessScope;
 use crate::api::collection::hash::next_field_expiry_ms;
+use crate::api::search::documents::Row;
 use crate::api::{
     Access, Attempt, Command, Consistency, Fault, Op, Page, Read, Reply, Request, RequestId, Scan,
     Transaction, Variation,
@@ -330,7 +332,9 @@ impl Call {
 
     /// Whether it must run alone: it blocks, or it may write any key.
     pub(super) fn is_exclusive(&self) -> bool {
-        self.is_blocking() || matches!(self.work, Work::Flush(_))
+        self.is_blocking()
+            || matches!(self.work, Work::Flush(_))
+            || matches!(&self.answer, Answer::Resp(answer) if answer.is_removal())
     }
 
     /// Answers a call that has sent no request yet.
@@ -456,6 +460,11 @@ impl Call {
         }
         let dropped_bytes = filtered_bytes + self.keep(slot, given);
         if self.is_ready() {
+            if let Answer::Resp(answer) = &mut self.answer
+                && let Some(removal) = answer.removal_mut()
+            {
+                return dropped_bytes + removal.proceed(&mut self.work);
+            }
             self.read_pages();
         }
         dropped_bytes
@@ -990,7 +999,8 @@ pub fn detach(reply: &mut Reply) {
 pub fn reply_bytes(reply: &Reply) -> usize {
     match reply {
         Reply::Searched(searched) => {
-            searched.hits().iter().map(|hit| hit.key.bytes.len() + hit.value.len()).sum()
+            let hits = searched.hits().iter().map(|hit| hit.key.bytes.len() + hit.value.len());
+            hits.chain(searched.rows().iter().map(Row::bytes)).sum()
         }
         Reply::Read(read) => read_bytes(read),
         Reply::Part { read, next } => read_bytes(read) + next.len(),

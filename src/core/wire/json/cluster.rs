@@ -248,7 +248,7 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&
         let id = BucketId::named(&name);
         let fields = layout.map(|it| it.field_choice(id)).unwrap_or_default();
         let is_linearizable = layout.is_some_and(|it| it.extension.linearizable.contains(&id));
-        json!({
+        let mut listed = json!({
             "name": name,
             "linearizable": is_linearizable,
             "level": policy.level.name(),
@@ -268,7 +268,13 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&
             "evict": layout.is_some_and(|it| it.evicts(id)),
             "allow_mult": layout.is_some_and(|it| it.allows_mult(id)),
             "conversion": layout.and_then(|it| it.extension.conversions.get(&id)).map(conversion),
-        })
+        });
+        let documents = layout.map(|it| it.extension.documents.listed(id));
+        if let Some(documents) = documents.filter(|all| !all.is_empty()) {
+            let fields = listed.as_object_mut().expect("it was made as an object");
+            fields.insert("ft_indexes".to_owned(), json!(documents));
+        }
+        listed
     });
     let buckets: Vec<Value> = buckets.collect();
     let epoch = layout.map_or(0, |layout| layout.epoch);

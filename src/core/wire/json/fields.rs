@@ -90,6 +90,7 @@ pub(super) enum Field {
     SearchFields,
     EmbedFields,
     SearchPrefixes,
+    FtIndex,
     Contents,
     Summarize,
     Upload,
@@ -102,7 +103,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 76] = [
+const FIELDS: [(Field, &str); 77] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -170,6 +171,7 @@ const FIELDS: [(Field, &str); 76] = [
     (Field::SearchFields, "search_fields"),
     (Field::EmbedFields, "embed_fields"),
     (Field::SearchPrefixes, "search_prefixes"),
+    (Field::FtIndex, "ft_index"),
     (Field::Contents, "contents"),
     (Field::Summarize, "summarize"),
     (Field::Upload, "upload"),

@@ -546,6 +546,9 @@ impl<'a> Parser<'a> {
     fn define(&self, creates: bool) -> Result<Call, Fault> {
         let name = self.fields.text(Field::Bucket)?;
         let name = name.ok_or_else(|| bad("Missing bucket".to_string()))?.into_owned();
+        if let Some(change) = search::restored_index(self.fields, &name)? {
+            return self.change_layout(Definition::of_documents(change));
+        }
         let view = match self.fields.text(Field::View)? {
             None => None,
             Some(word) => Some(Concurrent::from_name(&word).ok_or_else(|| {

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use super::fields::{Field, Fields, bad};
 use super::text::put_string;
 use crate::api::Fault;
+use crate::api::search::documents::{DocumentChange, Edit, ListedIndex};
 use crate::api::search::fields::{Counts, FieldChange, Refinement, field_list};
 use crate::api::search::{
     Embedder, Goal, Hit, Hits, IndexChange, IndexKind, Language, Results, Search, Searched, Subject,
@@ -97,6 +98,18 @@ pub(super) fn field_change(fields: &Fields<'_>) -> Result<FieldChange, Fault> {
     })
 }
 
+/// The document index that a `BUCKET_SET` restores. Such a request changes nothing else.
+pub(super) fn restored_index(
+    fields: &Fields<'_>,
+    bucket: &str,
+) -> Result<Option<DocumentChange>, Fault> {
+    let Some(text) = fields.raw(Field::FtIndex) else { return Ok(None) };
+    let ListedIndex { name, definition, aliases } = serde_json::from_str(text)
+        .map_err(|error| bad(format!("ft_index is not as BUCKETS lists one: {error}")))?;
+    let (bucket, edit) = (BucketId::named(bucket), Edit::Restore(definition, aliases));
+    Ok(Some(DocumentChange { bucket, name, edit }))
+}
+
 /// The search settings that a `BUCKET_CREATE` or `BUCKET_SET` names.
 pub(super) fn index_change(fields: &Fields<'_>) -> Result<IndexChange, Fault> {
     Ok(IndexChange {
@@ -149,7 +162,7 @@ pub(super) fn put(out: &mut BytesMut, searched: &Searched, base64: bool) {
         Results::Vector(vector) => {
             list(out, "embedding", vector, |out, &it| raw(out, &decimal(it)));
         }
-        Results::NoKey | Results::Rebuilding => {}
+        Results::NoKey | Results::Rebuilding | Results::Documents(_) => {}
     }
     if !searched.missing.is_empty() || searched.has_gaps {
         raw(out, r#","partial":true"#);

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::admin::clients::ClientsCall;
 use super::admin::{cluster, config, describe, info, node, sentinel, slow_log};
+use super::documents::replies as documents;
 use super::modes::options::Enabling;
 use super::pubsub::Confirmation;
 use super::pubsub::broadcast::Sums;
@@ -14,6 +15,7 @@ use super::writer::Writer;
 use super::{Version, own, own_slots, search, transaction};
 use crate::api::audience::{Audience, Dismissal};
 use crate::api::collection::Kind;
+use crate::api::search::Results;
 use crate::api::{
     Consistency, Denial, Fault, Outcome, Port, Read, Rejection, Reply, RequestId, Session, Written,
 };
@@ -22,8 +24,10 @@ use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::commands::Command;
 use crate::redis::notifications::EventFlags;
 use crate::redis::{Value, rejection_line};
+use crate::search::documents::aggregate::Aggregation;
 use crate::wire::Facts;
 use crate::wire::call::pages::Shown;
+use crate::wire::call::removal::Removal;
 use crate::wire::call::{self, Replies, Walked};
 use crate::wire::shown::plain;
 
@@ -94,6 +98,19 @@ pub(super) enum Body {
     Searched {
         shows_cursor: bool,
     },
+    /// The matches of FT.SEARCH.
+    Rows {
+        has_fields: bool,
+        shows_scores: bool,
+    },
+    Aggregated {
+        plan: Box<Aggregation>,
+        has_cursor: bool,
+    },
+    IndexInfo,
+    /// The names of the document indexes of this bucket.
+    Indexes(BucketId),
+    Removal(Box<Removal>),
     Conflicts,
     /// The outcome of an earlier write.
     Outcome,
@@ -165,6 +182,15 @@ impl Answer {
             return enabling.target.as_mut();
         }
         if let Body::Clients(call) = body { Some(call) } else { None }
+    }
+
+    /// Whether it belongs to a command that deletes the documents of an index.
+    pub(in crate::wire) fn is_removal(&self) -> bool {
+        matches!(self.body, Body::Removal(_))
+    }
+
+    pub(in crate::wire) fn removal_mut(&mut self) -> Option<&mut Removal> {
+        if let Body::Removal(removal) = &mut self.body { Some(removal) } else { None }
     }
 
     /// The values that it shows whatever their type is.
@@ -251,6 +277,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, audience: Audience, facts: &Fa
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),
         Body::Modules => node::put_modules(writer),
+        Body::Indexes(bucket) => documents::put_names(writer, bucket, facts),
         Body::Help(command) => writer.value(&command.help()),
         Body::Map(map) => cluster::put(writer, map, audience.port, facts),
         Body::Consistency(level, bucket) => {
@@ -337,10 +364,11 @@ fn one(
         (Body::Searched { shows_cursor }, Reply::Searched(searched)) => {
             search::put(writer, searched, shows_cursor);
         }
-        (Body::Verified, Reply::Verified(verified)) => own::put_verified(writer, verified),
-        (Body::Outcome, Reply::Outcome(settled)) => {
-            writer.bulk(settled.known.name().as_bytes());
+        (body, Reply::Searched(searched)) if let Results::Documents(found) = &searched.results => {
+            documents::put(writer, &body, (searched, found), facts);
         }
+        (Body::Verified, Reply::Verified(verified)) => own::put_verified(writer, verified),
+        (Body::Outcome, Reply::Outcome(settled)) => writer.bulk(settled.known.name().as_bytes()),
         (Body::Conflicts, Reply::Conflicts(conflicts)) => own::put_conflicts(writer, conflicts),
         (body, reply) => unreachable!("{body:?} is not answered by {reply:?}"),
     }

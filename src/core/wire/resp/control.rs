@@ -54,6 +54,7 @@ impl Planner {
             Control::KvDel => ask(self, own::delete(arguments, session)?),
             Control::KvExplain => ask(self, own::explain(arguments, session)?),
             Control::KvSearch => ask(self, search::plan(arguments, session)?),
+            Control::Ft => self.document_index(command, arguments, session)?,
             Control::KvVerify => ask(self, own::verify(arguments, session)?),
             Control::KvConflicts => ask(self, own::conflicts(arguments, session)?),
             Control::KvOutcome => ask(self, own::outcome(arguments, session)?),

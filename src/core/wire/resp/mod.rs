@@ -6,6 +6,7 @@ mod admin;
 mod answer;
 mod control;
 mod decoder;
+mod documents;
 mod functions;
 mod keyspace;
 mod modes;

@@ -19,6 +19,7 @@ const CONTROLS: &[Control] = &[
     Control::Discard,
     Control::Exec,
     Control::Flushdb,
+    Control::Ft,
     Control::Hello,
     Control::Info,
     Control::Keys,

@@ -274,6 +274,9 @@ struct Bucket {
     embed_fields: Vec<String>,
     /// The prefixes of the keys that are indexed; empty = all keys.
     search_prefixes: Vec<String>,
+    /// The indexes of `FT.CREATE`, if it has any, each with its name, definition and aliases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ft_indexes: Option<Vec<serde_json::Value>>,
 }
 
 #[derive(Serialize, ToSchema)]

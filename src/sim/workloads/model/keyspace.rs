@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::fields::Fields;
 use super::replies::{NO_DOCUMENT, NO_KEY, OK, SOME_TTL, WRONG_TYPE, flag, list, or_nil};
 use crate::oracle::order::Span;
 
@@ -29,6 +30,8 @@ pub(super) enum Value {
     List(Vec<String>),
     Set(BTreeSet<String>),
     Hash(BTreeMap<String, u64>),
+    /// A hash whose fields may have TTLs.
+    Fields(Fields),
     SortedSet(BTreeMap<String, u64>),
     /// The number in the only field of each entry, by its id.
     Stream(BTreeMap<u64, u64>),
@@ -141,6 +144,9 @@ impl Keyspace {
             }
             [name, key, rest @ ..] if name.starts_with("JSON.") => {
                 self.run_on_document(name, key, rest)?
+            }
+            [name @ ("HSETEX" | "HPEXPIRE" | "HPERSIST" | "HMGET"), key, rest @ ..] => {
+                self.run_on_fields(name, key, rest)?
             }
             _ => self.run_on_collections(words)?,
         })

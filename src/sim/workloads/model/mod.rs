@@ -1,11 +1,12 @@
 //! The model of one Redis server, with which workloads compare their replies. It shares no code
 //! with the server.
 //!
-//! `keyspace` and `collections` run single commands. [`Redis`] adds transactions, `WATCH` and
-//! expiry for the search in `oracle/order/`. Its fields are what a workload allows beyond one
+//! `keyspace`, `collections` and `fields` run single commands. [`Redis`] adds transactions, `WATCH`
+//! and expiry for the search in `oracle/order/`. Its fields are what a workload allows beyond one
 //! server, and [`Redis::STRICT`] allows nothing.
 
 mod collections;
+mod fields;
 mod keyspace;
 mod replies;
 #[cfg(test)]
@@ -141,9 +142,14 @@ impl Model for Redis<'_> {
         Timing { span: (call.began_us, last_us), is_completed, after: call.after }
     }
 
-    /// A call may find each of its keys that is about to expire with its value or without.
+    /// A call may find each of its keys and fields with a TTL still there, or gone.
     fn step(&self, state: &State, call: &Call, _by_us: u64) -> Vec<State> {
         let mut views = vec![state.keyspace.clone()];
+        for (key, field) in state.keyspace.expiring_fields().filter(|(key, _)| call.uses(key)) {
+            let alive = views.len();
+            views.extend_from_within(..);
+            views[alive..].iter_mut().for_each(|view| view.remove_field(key, field));
+        }
         for (key, entry) in &state.keyspace.0 {
             let Some((first_us, last_us)) = entry.ttl.map(|ttl| ttl.span) else { continue };
             if first_us <= call.ended_us && call.uses(key) {
@@ -216,7 +222,7 @@ pub(super) fn is_read(line: &str) -> bool {
     let name = name_of(line);
     matches!(name, "GET" | "MGET" | "EXISTS" | "TTL" | "PTTL" | "KEYS" | "DBSIZE" | "WATCH")
         || matches!(name, "LRANGE" | "SMEMBERS" | "SUNION" | "HVALS" | "HGETALL" | "ZRANGE")
-        || matches!(name, "XRANGE" | "XREAD" | "JSON.GET")
+        || matches!(name, "XRANGE" | "XREAD" | "JSON.GET" | "HMGET")
 }
 
 /// Whether a command with this reply has written nothing.

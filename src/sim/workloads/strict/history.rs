@@ -118,7 +118,7 @@ fn simplified(mut calls: Vec<Call>) -> Vec<Call> {
             let mut words: Vec<&str> = line.split(' ').collect();
             for index in 1..words.len() {
                 let Ok(number) = words[index].parse::<u64>() else { continue };
-                if words[0] == "PEXPIRE" || words[index - 1] == "PX" {
+                if words[0].ends_with("PEXPIRE") || words[index - 1] == "PX" {
                     words[index] = "1";
                 } else if let Some(&at_us) = seen_us.get(&number) {
                     *ended_us = at_us.min(*ended_us);

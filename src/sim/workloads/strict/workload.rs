@@ -19,7 +19,7 @@ pub(super) const VALUE_STEP: u64 = 1_000;
 /// The kinds that read and those that write, each with its weight.
 const READS: [(Kind, u32); 4] =
     [(Kind::Get, 10), (Kind::Mget, 7), (Kind::Keys, 2), (Kind::Dbsize, 2)];
-const WRITES: [(Kind, u32); 10] = [
+const WRITES: [(Kind, u32); 11] = [
     (Kind::Set, 12),
     (Kind::Del, 3),
     (Kind::Incr, 4),
@@ -30,6 +30,7 @@ const WRITES: [(Kind, u32); 10] = [
     (Kind::Ttl, 5),
     (Kind::Flush, 1),
     (Kind::Json, 3),
+    (Kind::Fields, 4),
 ];
 
 #[derive(Debug)]
@@ -139,6 +140,7 @@ impl Workload {
     fn command(&mut self, kind: Kind) -> String {
         let keys = self.several_keys(2);
         let (key, value, all) = (keys[0], self.value(), keys.join(" "));
+        let field = if kind == Kind::Fields && self.random.random() { "G" } else { "F" };
         match (kind, self.random.random_range(0..8)) {
             (Kind::Get, 0) => format!("EXISTS {key}"),
             (Kind::Set, _) => format!("SET {key} {value}"),
@@ -165,6 +167,13 @@ impl Workload {
             (Kind::Json, 0..4) => format!("JSON.SET {key} $ {value}"),
             (Kind::Json, 4 | 5) => format!("JSON.NUMINCRBY {key} . 1"),
             (Kind::Json, _) => format!("JSON.GET {key}"),
+            (Kind::Fields, 0 | 1) => {
+                format!("HSETEX {key} PX {} FIELDS 1 {field} {value}", self.ttl_ms())
+            }
+            (Kind::Fields, 2) => format!("HSETEX {key} FIELDS 1 {field} {value}"),
+            (Kind::Fields, 3) => format!("HPEXPIRE {key} {} FIELDS 1 {field}", self.ttl_ms()),
+            (Kind::Fields, 4) => format!("HPERSIST {key} FIELDS 1 {field}"),
+            (Kind::Fields, _) => format!("HMGET {key} F G"),
             (Kind::Keys, _) => String::from("KEYS *"),
             (Kind::Dbsize, _) => String::from("DBSIZE"),
             (Kind::Flush, _) => String::from("FLUSHDB"),

@@ -37,7 +37,7 @@ impl Meter {
 
     /// Counts work, and fails once there has been too much.
     #[inline]
-    pub(in crate::redis) fn spend(&self, steps: u64) -> Result<(), Fault> {
+    pub(crate) fn spend(&self, steps: u64) -> Result<(), Fault> {
         let total = self.steps.get().saturating_add(steps >> self.discount_bits);
         self.steps.set(total);
         if total > TRANSACTION_STEPS_MAX { Err(Self::exhausted()) } else { Ok(()) }

@@ -129,6 +129,10 @@ impl DefineOp {
             Ok(false) if !has_majority => Some(self),
             Ok(false) => self.ask(cx, Ask::Change),
             Ok(true) if is_settled => {
+                let repeated = self.change.documents.as_ref().filter(|_| !self.is_proposed);
+                if let Some(Err(fault)) = repeated.map(|change| change.check_repeated()) {
+                    return cx.abort(self.origin, fault);
+                }
                 let bucket = BucketId::named(&self.change.bucket.name);
                 PropagationOp::begin(cx, self.origin, bucket, self.deadline);
                 None

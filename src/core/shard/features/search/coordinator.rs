@@ -13,19 +13,21 @@
 use std::collections::BTreeSet;
 
 use super::cover::{Cover, Timing, incomplete};
+use super::documents::Listing;
 use super::hits::{Checker, Order};
 use super::shown::merged;
 use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
 use crate::api::deadline::Deadline;
+use crate::api::search::fields::FieldChoice;
 use crate::api::search::{
-    Goal, Hits, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject,
+    Goal, Hits, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched,
 };
 use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::{Entry, NodeId, SessionPart};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key, PartitionId};
-use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX, INDEXED_BYTES_MAX};
+use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX, HIT_COLLECTION_BYTES_MAX, INDEXED_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::search::analyzer::{truncated, words};
@@ -86,6 +88,8 @@ pub(crate) struct SearchOp {
     /// Whether the ranking has been repeated.
     is_deeper: bool,
     checker: Checker,
+    /// Set for a search in a document index.
+    listing: Option<Box<Listing>>,
 }
 
 #[derive(Debug)]
@@ -150,31 +154,29 @@ impl SearchOp {
             return DefineOp::start(cx, ticket, definition, request.left_ms);
         }
         let layout = cx.view.require_layout()?;
-        let (settings, partitions) = (settings_for(layout, &search)?, layout.partitions);
+        let (listing, mut plan) = (Listing::of(cx.view, &search)?, Plan::default());
+        let settings;
+        (settings, plan.selection.choice) = match listing.as_ref().map(|it| it.schema.clone()) {
+            Some(schema) => (schema.settings(), FieldChoice::of_schema(schema)),
+            None => (settings_for(layout, &search)?, layout.field_choice(search.bucket)),
+        };
         Quorum::checked(cx.view, demand, cx.view.replicas(PartitionId(0)))?;
-        let mut plan = Plan::default();
-        plan.selection.choice = layout.field_choice(search.bucket);
         let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
         let timing = Timing {
             deadline: Deadline::after(now, timeout_ms),
             reply_timeout_ms: Patience::Search { timeout_ms }.ms(cx),
             partial_from: search.allow_partial.then(|| now.plus_ms(timeout_ms / 2)),
         };
-        let mut cover = Cover::new(partitions, timing, demand);
+        let mut cover = Cover::new(layout.partitions, timing, demand);
         for (&id, seen) in &search.seen {
             cover.require(id, seen);
         }
-        let excluded = if let Goal::Meaning { subject: Subject::Key(key), .. } = &search.goal {
-            Some(key.clone())
-        } else {
-            None
-        };
         let id = cx.operations.open();
         let mut operation = Box::new(Self {
             id,
             origin: Origin::Client(ticket),
             read: Request { op: Op::Count { bucket: search.bucket }, context: false, ..request },
-            checker: Checker::new(search.limit, excluded),
+            checker: Checker::new(search.limit, search.goal.subject_key().cloned()),
             names: field_names(&search, &plan.selection.choice),
             question: question.filter(|&it| search.fresh && !freshness::is_waived(cx.view, it)),
             gaps: BTreeSet::new(),
@@ -190,6 +192,7 @@ impl SearchOp {
             embedding: None,
             statistics: Statistics::default(),
             is_deeper: false,
+            listing,
         });
         if operation.names.is_empty() {
             operation.start(cx, Details::default())?;
@@ -220,6 +223,12 @@ impl SearchOp {
             }
             (SearchPhase::Local, IndexAnswer::Described(descriptions)) if is_awaited => {
                 self.checker.on_described(descriptions);
+                self.phase = SearchPhase::Check;
+            }
+            (SearchPhase::Local, IndexAnswer::Shown(shown))
+                if let Some(listing) = self.listing.as_mut().filter(|_| is_awaited) =>
+            {
+                self.checker.on_shown(shown, &mut listing.rows);
                 self.phase = SearchPhase::Check;
             }
             (SearchPhase::Local, IndexAnswer::Rebuilding) if is_awaited => {
@@ -320,6 +329,9 @@ impl SearchOp {
         let settings = (self.settings.language, self.plan.selection.choice.clone());
         let plan = Plan::new(&self.search, settings, found);
         self.plan = plan.map_err(|text| Fault::BadRequest { text })?;
+        if let Some(listing) = &self.listing {
+            self.checker = Checker::for_page(listing.candidates(self.plan.reach));
+        }
         if let Some(gap) = self.plan.gap.take() {
             self.accept(gap)?;
         }
@@ -432,7 +444,9 @@ impl SearchOp {
                 // One more than the limit tells whether another page follows.
                 Task::Terms { prefix, after: after.clone(), limit: self.search.limit + 1 }
             }
-            (Goal::Text(_) | Goal::Hybrid(_), Some(query)) if self.plan.is_scored => {
+            (Goal::Text(_) | Goal::Hybrid(_) | Goal::Documents(_), Some(query))
+                if self.plan.is_scored =>
+            {
                 Task::Count(query.clone())
             }
             (_, _) => self.rank_task(),
@@ -444,21 +458,27 @@ impl SearchOp {
             if let Goal::Meaning { threshold, .. } = self.search.goal { threshold } else { None };
         let depth = match self.order() {
             _ if matches!(self.search.goal, Goal::TermFrequency(_)) => 0,
-            Order::Text | Order::Meaning => 2 * self.search.limit + 1,
+            Order::Text | Order::Meaning => self.checker.depth(),
             Order::Hybrid(_) => (2 * self.search.limit).max(HYBRID_DEPTH),
         };
+        let depth = if self.is_deeper { depth.max(HYBRID_DEPTH) * DEEPER } else { depth };
+        if let (Some(query), Some(_)) = (&self.plan.query, self.plan.reach) {
+            let statistics = self.plan.is_scored.then(|| self.statistics.clone());
+            return Task::Nearest { query: query.clone(), statistics, depth };
+        }
         Task::Rank {
             text: self.plan.query.clone().map(|query| (query, self.statistics.clone())),
             meaning: self
                 .embedding
                 .clone()
                 .map(|vector| (vector, threshold.unwrap_or(-2 * SCORE_ONE))),
-            depth: if self.is_deeper { depth.max(HYBRID_DEPTH) * DEEPER } else { depth },
+            depth,
         }
     }
 
     fn order(&self) -> Order {
         match (&self.embedding, &self.plan.query) {
+            (None, _) if self.plan.reach.is_some() => Order::Meaning,
             (None, _) => Order::Text,
             (Some(_), None) => Order::Meaning,
             (Some(_), Some(_)) => Order::Hybrid(self.settings.embedder),
@@ -476,7 +496,8 @@ impl SearchOp {
             unreachable!("a round is under way")
         };
         let is_fresh = self.search.fresh || self.read.session.is_some();
-        let (bucket, settings, unix_ms) = (self.search.bucket, self.settings, self.unix_ms);
+        let bucket = self.listing.as_ref().map_or(self.search.bucket, |it| it.id);
+        let (settings, unix_ms) = (self.settings, self.unix_ms);
         self.cover.excuse_busy(cx);
         freshness::hasten(cx, std::mem::take(&mut self.cover.lagging));
         for assignment in self.cover.assign(cx.view, cx.now.mono, &mut self.last_index)? {
@@ -497,12 +518,18 @@ impl SearchOp {
 
     /// Every partition has been searched in this round, or is left out.
     fn on_gathered(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
-        let SearchPhase::Scatter(task, findings) =
+        let SearchPhase::Scatter(task, mut findings) =
             std::mem::replace(&mut self.phase, SearchPhase::Check)
         else {
             unreachable!("a round is under way");
         };
-        if let Some(key) = &findings.cut {
+        if let Some(key) = findings.cut.as_ref().filter(|_| self.listing.is_some()) {
+            let what =
+                format!("a search with the hash {:?} in its index", String::from_utf8_lossy(key));
+            let instead =
+                format!("it has more than {HIT_COLLECTION_BYTES_MAX} bytes or cannot be read");
+            self.search.allow_partial.then_some(()).ok_or(Fault::NotSupported { what, instead })?;
+        } else if let Some(key) = &findings.cut {
             let key = String::from_utf8_lossy(key);
             self.accept(format!(
                 "the collection {key:?} has more than {INDEXED_BYTES_MAX} bytes of text or cannot \
@@ -533,15 +560,23 @@ impl SearchOp {
             Task::Rank { depth: 0, .. } => {
                 self.phase = SearchPhase::Done(Results::Frequency(findings.by_text.total));
             }
-            Task::Rank { depth, .. } => self.checker.rank(*findings, depth, self.order()),
+            Task::Rank { depth, .. } | Task::Nearest { depth, .. } => {
+                if let Some(listing) = &mut self.listing {
+                    listing.on_ranked(&mut findings, self.plan.reach)?;
+                }
+                self.checker.rank(*findings, depth, self.order());
+            }
         }
         Ok(())
     }
 
     /// No read is under way: describes what was read, reads on, ranks again or finishes.
     fn check(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
-        let candidates = self.checker.to_describe();
-        if !candidates.is_empty() {
+        let candidates = self.checker.to_describe(self.listing.as_ref().map(|it| it.schema.kind));
+        if let Some(listing) = self.listing.as_ref().filter(|_| !candidates.is_empty()) {
+            self.ask_here(cx, IndexRequest::Show(Box::new(listing.request(candidates))));
+            return Ok(());
+        } else if !candidates.is_empty() {
             let (query, language) = (self.plan.query.clone(), self.settings.language);
             let selection = self.plan.selection.clone();
             let request = Describe { query, language, candidates, selection };
@@ -557,7 +592,10 @@ impl SearchOp {
             let cursor = self.checker.end_of_page().and_then(|end| self.plan.cursor(&end));
             let (hits, details) = self.checker.finish();
             let counts = self.plan.counts(details);
-            self.phase = SearchPhase::Done(Results::Hits(Hits { cursor, counts, ..hits }));
+            self.phase = SearchPhase::Done(match &mut self.listing {
+                Some(listing) => Results::Documents(listing.finish(hits, &self.plan).into()),
+                None => Results::Hits(Hits { cursor, counts, ..hits }),
+            });
         }
         for (request_index, key) in reads {
             if let Err(fault) = self.read_key(cx, request_index, key.clone()) {
@@ -638,7 +676,9 @@ impl SearchOp {
 fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault> {
     let settings = layout.extension.indexes.of(search.bucket);
     let needed = match search.goal {
-        Goal::Embedding(_) | Goal::Rebuild | Goal::Define(_) => return Ok(settings),
+        Goal::Embedding(_) | Goal::Rebuild | Goal::Define(_) | Goal::Documents(_) => {
+            return Ok(settings);
+        }
         Goal::Text(_) | Goal::TermFrequency(_) | Goal::Terms { .. } => IndexKind::Text,
         Goal::Hybrid(_) | Goal::Meaning { .. } => IndexKind::Semantic,
     };

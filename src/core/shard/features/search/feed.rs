@@ -9,6 +9,8 @@ use std::sync::Arc;
 use super::shown::document;
 use super::texts::{self, TextRead};
 use crate::api::chunk_owner;
+use crate::api::search::fields::FieldChoice;
+use crate::api::search::schema::IndexSchema;
 use crate::causality::{Object, PartitionClock};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, Key, PartitionId};
@@ -31,7 +33,7 @@ const RECHECK_MS: u64 = 250;
 pub(crate) struct IndexFeed {
     /// The layout of the last update.
     layout: Option<Arc<Layout>>,
-    /// The buckets that have an index.
+    /// The buckets that have an index, and the document indexes.
     buckets: BTreeMap<BucketId, Indexing>,
     /// The partitions that are fed; none if no bucket has an index.
     partitions: BTreeSet<PartitionId>,
@@ -62,13 +64,16 @@ impl IndexFeed {
         if self.partitions.contains(&partition) {
             let owner = chunk_owner(&key);
             let shown = owner.as_ref().unwrap_or(&key);
-            let indexing = self.buckets.get(&shown.bucket);
-            let is_indexed = indexing.is_some_and(|it| it.choice.covers(&shown.bytes));
-            let document = is_indexed.then(|| match owner {
-                Some(key) => Document { has_head: true, ..Document::new(key, Vec::new()) },
-                None => self.document(key, &object),
+            let indexes = self.buckets.iter().filter(|&(&id, indexing)| {
+                indexing.source(id) == shown.bucket && indexing.choice.covers(&shown.bytes)
             });
-            self.queue.push_back((seq, Job::Change(partition, dots, document)));
+            let documents = indexes.map(|(&id, _)| match &owner {
+                Some(_) => {
+                    Document { has_head: true, ..self.document(id, shown, &Object::default()) }
+                }
+                None => self.document(id, shown, &object),
+            });
+            self.queue.push_back((seq, Job::Change(partition, dots, documents.collect())));
         }
     }
 
@@ -83,9 +88,19 @@ impl IndexFeed {
         self.texts.iter().map(|read| read.deadline).chain(self.recheck_at).min()
     }
 
-    pub(super) fn document(&self, key: Key, object: &Object) -> Document {
-        let rule = self.layout.as_ref().and_then(|layout| layout.buckets.rule(&key));
-        document(key, object, rule)
+    /// What the index with the id `index` is told of a stored key.
+    pub(super) fn document(&self, index: BucketId, key: &Key, object: &Object) -> Document {
+        let rule = self.layout.as_ref().and_then(|layout| layout.buckets.rule(key));
+        document(key.moved_to(index), object, rule, self.schema(index).map(|it| it.kind))
+    }
+
+    /// The bucket whose keys an index has.
+    pub(super) fn source(&self, index: BucketId) -> BucketId {
+        self.buckets.get(&index).map_or(index, |indexing| indexing.source(index))
+    }
+
+    fn schema(&self, index: BucketId) -> Option<&IndexSchema> {
+        self.buckets.get(&index)?.choice.schema.as_deref()
     }
 
     /// Queues what was read from the store, behind the changes that it reflects.
@@ -115,7 +130,12 @@ pub(crate) fn update(cx: &mut Context<'_>, feed: &mut IndexFeed) {
         let (choice, rules) = (layout.field_choice(id).into(), layout.buckets.digest_of_rules(id));
         (id, Indexing { settings, choice, rules })
     });
-    let buckets: BTreeMap<_, _> = buckets.collect_map();
+    let documents = layout.extension.documents.iter().filter_map(|(source, _, index)| {
+        let (schema, rules) = (index.schema(source).ok()?, layout.buckets.digest_of_rules(source));
+        let (settings, choice) = (schema.settings(), FieldChoice::of_schema(schema).into());
+        Some((index.id(), Indexing { settings, choice, rules }))
+    });
+    let buckets: BTreeMap<_, _> = buckets.chain(documents).collect_map();
     let old = &*feed;
     // A future replica is fed while it receives its copy, so that it can search once it serves.
     let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
@@ -136,8 +156,9 @@ pub(crate) fn update(cx: &mut Context<'_>, feed: &mut IndexFeed) {
         for (&bucket, indexing) in &buckets {
             if !was_fed || old.buckets.get(&bucket) != Some(indexing) {
                 // A corrupt record is not counted, and may be of any bucket that existed.
-                let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.exists(bucket));
-                let is_empty = cx.table.count(id, bucket) == 0
+                let source = indexing.source(bucket);
+                let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.exists(source));
+                let is_empty = cx.table.count(id, source) == 0
                     && (is_new || !has_records(cx.table, id.tokens(layout.partitions)));
                 let recovered = (newest == Seq(0)).then(|| partition.clock().digest());
                 let (slot, indexing) = ((id, bucket), indexing.clone());
@@ -168,8 +189,8 @@ pub(crate) fn on_timer(cx: &mut Context<'_>, feed: &mut IndexFeed) {
 }
 
 /// Reads a page for the index, as a page of a scan is read.
-pub(super) fn read_page(cx: &mut Context<'_>, request: PageRequest) {
-    let scan = full_page(request.bucket, request.from, true);
+pub(super) fn read_page(cx: &mut Context<'_>, feed: &IndexFeed, request: PageRequest) {
+    let scan = full_page(feed.source(request.bucket), request.from, true);
     let id = cx.operations.open();
     let (call, partition, left_ms) =
         (cx.operations.call(id, 0), request.partition, PAGE_TIMEOUT_MS);
@@ -196,7 +217,9 @@ impl Operation for PageOp {
             Event::Answer(by, Message::PageReply { items, next, refusal, .. })
                 if cx.view.is_me(by.from) =>
             {
-                let documents = items.into_iter().map(|(key, object)| feed.document(key, &object));
+                let documents = items
+                    .iter()
+                    .map(|(key, object)| feed.document(self.request.bucket, key, object));
                 refusal.is_none().then(|| (documents.collect(), next))
             }
             Event::Timer => None,

@@ -4,15 +4,19 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::shown::indexed_value;
 use crate::api::Fault;
 use crate::api::collection::paged::Head;
-use crate::api::collection::{Kind, searchable, shown};
+use crate::api::collection::{Kind, shown};
 use crate::api::search::{Embedder, Hit, Hits, SCORE_ONE, Score, Snippet};
 use crate::causality::Entry;
 use crate::hash::Key;
-use crate::limits::{ANSWER_BYTES_MAX, HIT_COLLECTION_BYTES_MAX, INDEXED_BYTES_MAX};
+use crate::limits::{
+    ANSWER_BYTES_MAX, HIT_COLLECTION_BYTES_MAX, INDEXED_BYTES_MAX, SEARCH_HITS_MAX,
+};
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
+use crate::search::documents::Shown;
 use crate::search::protocol::{Candidate, Current, Findings, Ranking};
 use crate::search::selection::{Details, Place, Position};
 
@@ -30,6 +34,8 @@ pub(super) enum Order {
 /// The hits so far, and the candidates that may become hits.
 #[derive(Debug, Default)]
 pub(super) struct Checker {
+    /// The best candidates to pass over, and the hits that are wanted after them.
+    offset: usize,
     limit: usize,
     /// A key that is never a hit.
     excluded: Option<Key>,
@@ -54,6 +60,15 @@ impl Checker {
         Self { limit, excluded, ..Self::default() }
     }
 
+    pub(super) fn for_page((offset, limit): (usize, usize)) -> Self {
+        Self { offset, limit, ..Self::default() }
+    }
+
+    /// How many candidates to ask for, so that some may fail their check.
+    pub(super) fn depth(&self) -> usize {
+        self.offset + self.limit + self.limit.min(SEARCH_HITS_MAX) + 1
+    }
+
     /// Takes the candidates of a round in which each node returned its best `depth`.
     pub(super) fn rank(&mut self, findings: Findings, depth: usize, order: Order) {
         let Findings { by_text, by_meaning, skipped, unembedded, mut details, .. } = findings;
@@ -75,6 +90,7 @@ impl Checker {
             .collect();
         // The index counts the excluded key.
         self.result.total = total.saturating_sub(count(listed - self.queue.len()));
+        self.queue.drain(..self.offset.min(self.queue.len()));
         self.queue.retain(|(_, candidate)| !self.examined.contains_key(&candidate.key));
         self.result.skipped = skipped;
         self.result.unembedded = (order != Order::Text).then_some(unembedded);
@@ -138,12 +154,12 @@ impl Checker {
     }
 
     /// What the index must describe of the candidates that were read.
-    pub(super) fn to_describe(&self) -> Vec<Current> {
+    pub(super) fn to_describe(&self, kind: Option<Kind>) -> Vec<Current> {
         let current = |(candidate, live): &(Candidate, Vec<Entry>)| Current {
             text_hash: candidate.text_hash,
             // No later sibling is ever shown after one that does not expire.
             values: (live.split_inclusive(|entry| entry.expiry_ms == 0).take(1).flatten())
-                .map(searchable)
+                .map_while(|entry| indexed_value(entry, kind))
                 .collect(),
         };
         self.read.iter().map(current).collect()
@@ -161,6 +177,18 @@ impl Checker {
             }
             self.result.hits.extend(hit);
         }
+    }
+
+    /// The same in a document index. Its hits get their rows instead of their values.
+    pub(super) fn on_shown(&mut self, all: Vec<Option<Shown>>, rows: &mut BTreeMap<Key, Shown>) {
+        for ((Candidate { key, score, .. }, _), shown) in self.read.drain(..).zip(all) {
+            let Some(shown) = shown else { continue };
+            rows.insert(key.clone(), shown);
+            let (value, snippet, fallback) = Default::default();
+            let hit = Hit { key, score, value, expiry_ms: 0, siblings: 1, snippet, fallback };
+            self.result.hits.push(hit);
+        }
+        self.bytes = rows.values().map(|shown| shown.row.bytes()).sum();
     }
 
     /// Where this page ends, if another one may follow.

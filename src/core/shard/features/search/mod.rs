@@ -5,6 +5,7 @@
 
 mod coordinator;
 mod cover;
+mod documents;
 pub(crate) mod feed;
 mod hits;
 mod shown;
@@ -38,7 +39,7 @@ pub(crate) fn on_message(
             let answer = Envelope::Answer { call: CallId(asker.call), answer };
             cx.send(Seq(0), asker.node, answer.into());
         }
-        Envelope::Page(request) => feed::read_page(cx, request),
-        Envelope::Text(partition, key) => texts::begin(cx, feed, partition, key),
+        Envelope::Page(request) => feed::read_page(cx, feed, request),
+        Envelope::Text(partition, key) => texts::begin(cx, feed, partition, &key),
     }
 }

@@ -1,28 +1,48 @@
 //! What search sees of a key: the value that GET shows, and those that follow as it expires.
 
+use bytes::Bytes;
+
 use crate::api::Merge;
 use crate::api::collection::paged::Head;
-use crate::api::collection::searchable;
+use crate::api::collection::{Kind, searchable};
 use crate::api::shown::shown_at;
 use crate::causality::{Entry, Object, lasts_until_ms};
 use crate::hash::Key;
 use crate::redis::merge;
 use crate::search::Document;
 
-/// The document of a key whose siblings are merged by `rule`, if it has one.
-pub(super) fn document(key: Key, object: &Object, rule: Option<Merge>) -> Document {
+/// The document of a key whose siblings are merged by `rule`, if it has one. A document index
+/// takes only values of one `kind`, as they are stored.
+pub(super) fn document(
+    key: Key,
+    object: &Object,
+    rule: Option<Merge>,
+    kind: Option<Kind>,
+) -> Document {
     let (mut document, mut from_ms) = (Document::new(key, Vec::new()), 0);
     while let Some(entry) = merged(shown_at(object.clone(), from_ms), rule).first() {
+        let Some(value) = indexed_value(entry, kind) else { break };
         let head = Head::of(entry);
         document.has_head |= head.is_some();
-        document.is_cut |= head.is_some_and(|head| head.is_cut_in(&entry.payload));
-        document.values.push((searchable(entry), entry.expiry_ms));
+        document.is_cut |=
+            head.is_some_and(|head| kind.is_some() || head.is_cut_in(&entry.payload));
+        document.values.push((value, entry.expiry_ms));
         if entry.expiry_ms <= from_ms {
             break;
         }
         from_ms = entry.expiry_ms;
     }
     document
+}
+
+/// What an index is given of a value, if it takes that.
+pub(super) fn indexed_value(entry: &Entry, kind: Option<Kind>) -> Option<Bytes> {
+    match kind {
+        None => Some(searchable(entry)),
+        Some(kind) if kind != Kind::of(entry) => None,
+        Some(_) if Head::of(entry).is_some() => Some(Bytes::new()),
+        Some(_) => Some(entry.payload.clone()),
+    }
 }
 
 /// Live siblings, or the one value that a rule makes of them until the first of them expires.
@@ -37,8 +57,6 @@ pub(super) fn merged(mut siblings: Vec<Entry>, rule: Option<Merge>) -> Vec<Entry
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use crate::causality::{Actor, Dot, NodeTag, Overwrite};
     use crate::time::Hlc;
@@ -55,7 +73,7 @@ mod tests {
             entry
         });
         let object = Object { entries: entries.collect(), ..Object::default() };
-        document(Key::plain("k"), &object, rule).values
+        document(Key::plain("k"), &object, rule, None).values
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::api::collection::paged::{Head, Miss, Paged, read_page};
 use crate::api::convergent::chunks::{chunk_key, members_in, searchable};
 use crate::api::convergent::spans::{Size, is_split};
 use crate::causality::Object;
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, HIT_COLLECTION_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::search::Feed;
 use crate::shard::calls::{Context, Reader};
@@ -29,6 +29,8 @@ const TIMEOUT_MS: u64 = 10_000;
 #[derive(Debug)]
 pub(super) struct TextRead {
     partition: PartitionId,
+    /// The index that has asked, and the key in its source.
+    index: BucketId,
     key: Key,
     pub(super) deadline: Mono,
     /// The records that are on their way, and those that must be asked for after them.
@@ -38,10 +40,11 @@ pub(super) struct TextRead {
 }
 
 /// Answers a request of the index, now or later, with one [`Feed::Text`].
-pub(super) fn begin(cx: &mut Context<'_>, feed: &mut IndexFeed, partition: PartitionId, key: Key) {
+pub(super) fn begin(cx: &mut Context<'_>, feed: &mut IndexFeed, partition: PartitionId, key: &Key) {
     let deadline = cx.now.mono.plus_ms(TIMEOUT_MS);
     let (fetching, wanted, kept) = Default::default();
-    TextRead { partition, key, deadline, fetching, wanted, kept }.attempt(cx, feed);
+    let (index, key) = (key.bucket, key.moved_to(feed.source(key.bucket)));
+    TextRead { partition, index, key, deadline, fetching, wanted, kept }.attempt(cx, feed);
 }
 
 /// Takes the records of a token in the step in which they arrived from the disk.
@@ -68,7 +71,7 @@ pub(crate) fn on_fetched(cx: &mut Context<'_>, feed: &mut IndexFeed, token: Toke
 pub(super) fn on_timer(cx: &mut Context<'_>, feed: &mut IndexFeed) {
     let now = cx.now.mono;
     for read in feed.texts.extract_if(.., |read| read.deadline <= now).collect::<Vec<_>>() {
-        feed.push(Feed::Text(read.partition, read.key, None));
+        feed.push(Feed::Text(read.partition, read.key.moved_to(read.index), None));
     }
 }
 
@@ -80,12 +83,13 @@ impl TextRead {
     fn attempt(mut self, cx: &mut Context<'_>, feed: &mut IndexFeed) {
         let document = match self.object(cx) {
             Err(Miss::Cold) => return feed.texts.push(self),
-            result => result.ok().map(|object| feed.document(self.key.clone(), &object)),
+            result => result.ok().map(|object| feed.document(self.index, &self.key, &object)),
         };
-        feed.push(Feed::Text(self.partition, self.key, document));
+        feed.push(Feed::Text(self.partition, self.key.moved_to(self.index), document));
     }
 
-    /// The key's object, with an excerpt in place of each head.
+    /// The key's object, with an excerpt in place of each head. A document index gets the
+    /// whole collection instead, unless that is too large.
     fn object(&mut self, cx: &mut Context<'_>) -> Result<Object, Miss> {
         let layout = cx
             .view
@@ -96,6 +100,7 @@ impl TextRead {
         if is_split(&object) {
             return self.object_of_chunks(cx, object);
         }
+        let takes_whole = self.index != self.key.bucket;
         for entry in object.entries.iter_mut().filter(|entry| Head::of(entry).is_some()) {
             let records = &mut |id| {
                 let mut page = self.record(cx, page_key(tokens, id))?;
@@ -103,8 +108,12 @@ impl TextRead {
             };
             let mut source = |id| read_page(records, id);
             let head = entry.payload.clone();
-            entry.payload =
-                Paged::open(Kind::of(entry), head, COLLECTION_PAGE_BYTES).excerpt(&mut source)?;
+            let mut paged = Paged::open(Kind::of(entry), head, COLLECTION_PAGE_BYTES);
+            entry.payload = if takes_whole && paged.bytes() <= HIT_COLLECTION_BYTES_MAX {
+                paged.inline(&mut source)?
+            } else {
+                paged.excerpt(&mut source)?
+            };
         }
         Ok(object)
     }

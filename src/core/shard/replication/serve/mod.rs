@@ -1,8 +1,8 @@
 //! The replica side of reads and writes: merges replicated items and answers reads.
 //!
 //! A request that has timed out, or that this replica cannot serve, is refused with a reason and
-//! costs no work. A rebuilding replica stores and acknowledges replicated writes, but answers
-//! `Unknown` to every read.
+//! costs no work. A rebuilding replica stores and acknowledges replicated writes, unless they are
+//! tentative, but answers `Unknown` to every read.
 
 pub(crate) mod range_read;
 mod repairs;

@@ -101,8 +101,8 @@ fn list(arguments: Arguments<'_>) -> Result<Vec<Bytes>, Refusal> {
 
 /// The ACL categories of a command: that of its group, and that of its type.
 fn categories(command: &Command) -> Vec<&'static str> {
-    let named =
-        "@string @bitmap @hyperloglog @hash @list @set @stream @geo @json @scripting @pubsub";
+    let named = "@string @bitmap @hyperloglog @hash @list @set @stream @geo @json @search \
+         @scripting @pubsub";
     let of_type = match command.topic {
         "generic" => Some("@keyspace"),
         "sorted-set" => Some("@sortedset"),

@@ -157,16 +157,18 @@ pub(in crate::wire::resp) fn put_hello(writer: &mut Writer<'_>, mode: &str, fact
 
 /// The modules of Redis whose commands are built in. Libraries look for them by name and version.
 pub(in crate::wire::resp) fn put_modules(writer: &mut Writer<'_>) {
-    /// Version 2.8.0, which accompanies Redis 7.4.
-    const JSON_VERSION: u64 = 20_800;
-    writer.array(1);
-    writer.map(4);
-    put_pair(writer, "name", "ReJSON");
-    writer.bulk(b"ver");
-    writer.number(JSON_VERSION);
-    put_pair(writer, "path", "");
-    writer.bulk(b"args");
-    writer.array(0);
+    /// The versions are 2.8.0 and 2.10.0, which accompany Redis 7.4.
+    const MODULES: [(&str, u64); 2] = [("ReJSON", 20_800), ("search", 21_000)];
+    writer.array(MODULES.len());
+    for (name, version) in MODULES {
+        writer.map(4);
+        put_pair(writer, "name", name);
+        writer.bulk(b"ver");
+        writer.number(version);
+        put_pair(writer, "path", "");
+        writer.bulk(b"args");
+        writer.array(0);
+    }
 }
 
 pub(in crate::wire::resp) fn put_pair(writer: &mut Writer<'_>, name: &str, value: &str) {
