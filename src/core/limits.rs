@@ -633,7 +633,7 @@ pub const EMBEDDED_BYTES_MAX: usize = 2 * 1024;
 /// Bytes at the start of a paged collection from which its indexed text is taken.
 pub(crate) const INDEXED_PAGES_BYTES_MAX: usize = 4 * INDEXED_BYTES_MAX;
 /// Bytes of a paged collection that a hit shows. A sorted set stores each member twice. A larger
-/// collection is shown as `null`.
+/// collection is shown as `null`, and a larger hash makes `FT.SEARCH` in its index fail.
 pub(crate) const HIT_COLLECTION_BYTES_MAX: usize = 2 * INDEXED_BYTES_MAX;
 /// Time from a write to a paged collection until the index reads it, in milliseconds.
 pub(crate) const INDEX_COLLECTION_DELAY_MS: u64 = 500;

@@ -1,10 +1,13 @@
 """The FT commands on three nodes: against a plain model, and with the other features."""
 
+import contextlib
 import json
 import math
 import random
 import struct
 import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import redis
 from harness import PEERAGE, ErrorReply, cli, wait_for, wait_healthy
@@ -194,6 +197,26 @@ class Documents(Case):
         reply = self.client(2, 1, protocol=3)("FT.SEARCH", "books", "sea", "RETURN", 1, "year")
         row = {b"id": b"b:1", b"extra_attributes": {b"year": b"1951"}, b"values": []}
         self.assertEqual((reply[b"total_results"], reply[b"results"]), (1, [row]))
+
+    def test_a_document_that_keeps_changing_is_ranked_by_the_value_that_is_shown(self):
+        write, read, done = self.client(0, 6), self.client(1, 6), threading.Event()
+        definition = "VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
+        write(*words(f"FT.CREATE moving SCHEMA n NUMERIC v {definition}"))
+        for key, number in [("b", 5), ("c", 6), ("d", 7), ("e", 8)]:
+            write("HSET", key, "n", number, "v", blob([number]))
+
+        def move():
+            while not done.is_set():
+                for number in (0, 100):
+                    write("HSET", "a", "n", number, "v", blob([number]))
+
+        queries = [["*", "SORTBY", "n"], ["*=>[KNN 1 @v $q]", "PARAMS", 2, "q", blob([0])]]
+        with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+            stack.callback(pool.submit(move).result)
+            stack.callback(done.set)
+            for query in queries * 15:
+                _, *first = read("FT.SEARCH", "moving", *query, "LIMIT", 0, 1, "RETURN", 1, "n")
+                self.assertIn(first, ([b"a", [b"n", b"0"]], [b"b", [b"n", b"5"]]))
 
     def test_an_aggregation_groups_filters_and_sorts(self):
         line, chance = self.connect(database=5), random.Random(2)

@@ -277,6 +277,6 @@ pub(crate) fn bad(text: String) -> Fault {
 
 /// The refusal of a feature of Redis's search module.
 pub(crate) fn unsupported(what: &str) -> Fault {
-    let instead = "docs/search.md lists what the FT commands can do".to_owned();
+    let instead = "docs/commands.md lists the options of the FT commands".to_owned();
     Fault::NotSupported { what: what.to_owned(), instead }
 }

@@ -12,7 +12,8 @@
 //! | 4 | `redis` and `conversions` |
 //! | 5 | `allow_mult` |
 //! | 6 | nothing |
-//! | 7 | `search_prefixes` and `documents` |
+//! | 7 | `search_prefixes` |
+//! | 8 | `documents` |
 //!
 //! What a level lacks has its default. Every part is encoded by position, and never changes.
 //!
@@ -35,10 +36,10 @@ use crate::cluster::membership::identity::node_id;
 use crate::limits;
 
 /// The feature level of every layout that this version creates, and the newest that it reads.
-pub const LEVEL_MAX: u32 = 7;
+pub const LEVEL_MAX: u32 = 8;
 
 /// The number of parts at the newest level. Postcard does not encode it.
-const PARTS_MAX: usize = 6;
+const PARTS_MAX: usize = 7;
 
 /// The first fields of an encoded layout, which say its level even if that is unknown.
 #[derive(Deserialize)]
@@ -68,7 +69,10 @@ impl Serialize for Layout {
             parts.serialize_element(&extension.allow_mult)?;
         }
         if level >= 7 {
-            parts.serialize_element(&(&extension.search_prefixes, &extension.documents))?;
+            parts.serialize_element(&extension.search_prefixes)?;
+        }
+        if level >= 8 {
+            parts.serialize_element(&extension.documents)?;
         }
         parts.end()
     }
@@ -115,8 +119,10 @@ impl<'de> Visitor<'de> for LayoutVisitor {
             layout.extension.allow_mult = parts.next_element()?.ok_or_else(truncated)?;
         }
         if level >= 7 {
-            (layout.extension.search_prefixes, layout.extension.documents) =
-                parts.next_element()?.ok_or_else(truncated)?;
+            layout.extension.search_prefixes = parts.next_element()?.ok_or_else(truncated)?;
+        }
+        if level >= 8 {
+            layout.extension.documents = parts.next_element()?.ok_or_else(truncated)?;
         }
         layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         Ok(layout)

@@ -159,7 +159,11 @@ impl<'a> Parser<'a> {
         if is_stop_word && !self.options.keeps_stop_words {
             return Ok(None);
         }
-        let Some(exact) = query::phrase(query::folded(&text)) else { return Ok(None) };
+        let exact = match query::phrase(query::folded(&text)) {
+            Some(exact) => exact,
+            None if text.is_ascii() => return Ok(None),
+            None => return Err(self.error(&format!("symbols such as {text} are not indexed"))),
+        };
         let stemmed =
             query::term(&text, self.schema.language).filter(|_| !self.options.is_verbatim);
         Ok(Some(self.in_fields(fields, stemmed.as_ref().unwrap_or(&exact), &exact)))
@@ -351,7 +355,11 @@ impl<'a> Parser<'a> {
         let name = self.plain(|it| is_in_word(it) || "$.".contains(it));
         let offset = self.text.len() - self.rest.len();
         let unknown = || format!("Unknown field at offset {offset} near {name}");
-        self.schema.attribute(&name).ok_or_else(unknown)
+        let attribute = self.schema.attribute(&name).ok_or_else(unknown)?;
+        if attribute.has("NOINDEX") {
+            return Err(self.error(&format!("{name} has NOINDEX, so it cannot be queried")));
+        }
+        Ok(attribute)
     }
 
     fn number(&mut self) -> Result<f64, String> {

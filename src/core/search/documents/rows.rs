@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::source::{hash_field, record};
-use super::{Parsed, parse};
+use super::{Parsed, Reach, parse};
 use crate::api::collection::{Kind, members};
 use crate::api::search::Score;
 use crate::api::search::documents::{DocumentSearch, Projection, Row};
@@ -32,12 +32,15 @@ pub(crate) struct Show {
 }
 
 /// A candidate that still matches.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shown {
     /// Without its key and score.
     pub(crate) row: Row,
     /// In a search for neighbours: how close it is, and its place in the order that was asked for.
     pub(crate) neighbour: Option<(Score, Place)>,
+    /// If it has changed since it was ranked by a field or a distance: its new place in that
+    /// ranking, and its new hash.
+    pub(crate) moved: Option<(Place, u64)>,
 }
 
 /// Where a returned field comes from.
@@ -87,25 +90,30 @@ impl Show {
         payload: &Bytes,
         indexed: u64,
     ) -> Option<Shown> {
-        let (has_changed, mut distance, mut neighbour) =
-            (bytes_hash(payload) != indexed, 0.0, None);
-        if has_changed || parsed.nearest.is_some() {
+        let (hash, mut distance, mut shown) = (bytes_hash(payload), 0.0, Shown::default());
+        if hash != indexed || parsed.nearest.is_some() {
             let record = record(payload, &self.schema)?;
-            if has_changed && !parsed.query.matches(&Analyzed::of(&record, self.schema.language)) {
+            let analyzed = || Analyzed::of(&record, self.schema.language);
+            if hash != indexed && !parsed.query.matches(&analyzed()) {
                 return None;
             }
+            let sort = self.search.sort.as_ref();
+            let field = sort.and_then(|it| it.field.as_deref());
+            let field = field.filter(|&field| Some(field) != alias_of(parsed));
+            let mut place =
+                sort.zip(field).map(|(it, by)| Place::of(it, record.sort_value(by, it)));
             if let Some(nearest) = &parsed.nearest {
                 distance = nearest.distance(&record)?;
                 let closeness = closeness(distance);
-                let place = match self.search.sort.as_ref().map(|it| (it, it.field.as_deref())) {
-                    Some((sort, Some(field))) if Some(field) != alias_of(parsed) => {
-                        Place::of(sort, record.sort_value(field, sort))
-                    }
-                    Some((sort, _)) if sort.is_descending => Place::Score(Reverse(-closeness)),
-                    Some(_) | None => Place::Score(Reverse(closeness)),
-                };
-                neighbour = Some((closeness, place));
+                let asked =
+                    if sort.is_some_and(|it| it.is_descending) { -closeness } else { closeness };
+                shown.neighbour =
+                    Some((closeness, place.clone().unwrap_or(Place::Score(Reverse(asked)))));
+                if place.is_none() || matches!(nearest.reach, Reach::Count(_)) {
+                    place = Some(Place::Score(Reverse(closeness)));
+                }
             }
+            shown.moved = place.filter(|_| hash != indexed).map(|place| (place, hash));
         }
         let value = |column: &Column<'_>| match column {
             Column::Distance => Some(distance.to_string().into()),
@@ -119,7 +127,7 @@ impl Show {
             let all = members(Kind::Hash, payload).filter(|(name, _)| is_new(name));
             fields.extend(all.map(|it| (payload.slice_ref(it.0), payload.slice_ref(it.1))));
         }
-        Some(Shown { row: Row { fields, ..Row::default() }, neighbour })
+        Some(Shown { row: Row { fields, ..Row::default() }, ..shown })
     }
 
     /// What a path selects, as Redis writes it in a row.

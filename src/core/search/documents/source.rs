@@ -95,6 +95,7 @@ fn add_string(record: &mut Record, attribute: &Attribute, bytes: &[u8]) {
     } else if let AttributeKind::Text(times) = attribute.kind {
         let sorted = if attribute.has("UNF") { text.clone() } else { text.to_lowercase().into() };
         let (value, text) = (scalar::of_text(&sorted), with_joined_words(&text));
+        let text = if attribute.has("NOINDEX") { String::new() } else { text };
         let piece = record.text.len()..record.text.len() + text.len();
         record.pieces.extend(std::iter::repeat_n(piece, times.into()));
         record.text.push_str(&text);

@@ -97,6 +97,7 @@ fn a_query_that_cannot_be_answered_is_refused_with_its_cause() {
         ("@price:[1 2 3 km]", "two numbers"),
         ("(dog", ") is expected"),
         ("%dog%", "fuzzy"),
+        ("dog \u{1f600}", "not indexed"),
         ("*og", "end or middle"),
         ("dog=>{$weight: 2}", "weight is not supported"),
         ("@tags:{$size}", "No such parameter"),

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use crate::api::collection::Kind;
 use crate::api::search::documents::{Documents, Row};
 use crate::api::search::schema::AttributeKind;
 use crate::ordering::OrderBy;
@@ -79,16 +80,8 @@ impl Aggregation {
     pub(crate) fn run(&self, found: &Documents) -> Result<(usize, Vec<Cells>), String> {
         self.check_names(found)?;
         let has_key = self.loaded.iter().any(|it| it == KEY) || self.inputs().contains(KEY);
-        let is_number = |name: &[u8]| {
-            let name = str::from_utf8(name).unwrap_or_default();
-            found.distance.as_deref() == Some(name)
-                || found.schema.attribute(name).is_some_and(|it| it.kind == AttributeKind::Numeric)
-        };
         let cells = |Row { key, score, fields }: &Row| {
-            let own = fields.iter().map(|(name, value)| {
-                let text = Cell::Text(value.clone());
-                (name.clone(), text.number().filter(|_| is_number(name)).map_or(text, Cell::Number))
-            });
+            let own = fields.iter().map(|(name, it)| (name.clone(), self.cell_of(found, name, it)));
             let score = f64::from(i32::try_from(*score).unwrap_or(i32::MAX)) / 1e6;
             let score = self.adds_scores.then(|| (SCORE.into(), Cell::Number(score)));
             let key = has_key.then(|| (KEY.into(), Cell::Text(key.clone())));
@@ -103,6 +96,26 @@ impl Aggregation {
             }
         }
         Ok((total, rows))
+    }
+
+    /// A field as the steps get it. Redis reads a sortable text of a hash in lower case, unless it
+    /// was loaded.
+    fn cell_of(&self, found: &Documents, name: &[u8], value: &Bytes) -> Cell {
+        let (name, text) = (str::from_utf8(name).unwrap_or_default(), Cell::Text(value.clone()));
+        let attribute = found.schema.attribute(name);
+        if found.distance.as_deref() == Some(name)
+            || attribute.is_some_and(|it| it.kind == AttributeKind::Numeric)
+        {
+            return text.number().map_or(text, Cell::Number);
+        }
+        let has = |flag| attribute.is_some_and(|it| it.has(flag));
+        let is_raw = found.schema.kind == Kind::Json
+            || self.loads_all
+            || self.loaded.iter().any(|loaded| loaded == name);
+        if is_raw || !has("SORTABLE") || has("UNF") || has("CASESENSITIVE") {
+            return text;
+        }
+        Cell::Text(String::from_utf8_lossy(value).to_lowercase().into())
     }
 
     /// Fails if a step reads a field that no row can have.

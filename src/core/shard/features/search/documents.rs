@@ -85,7 +85,8 @@ impl Listing {
     pub(super) fn finish(&mut self, found: Hits, plan: &Plan) -> Documents {
         let mut shown = Vec::new();
         for hit in found.hits {
-            let Shown { row, neighbour } = self.rows.remove(&hit.key).expect("a hit has its row");
+            let Shown { row, neighbour, .. } =
+                self.rows.remove(&hit.key).expect("a hit has its row");
             let by_text = self.scores.get(&hit.key).copied().unwrap_or(0);
             let score = if neighbour.is_some() { by_text } else { hit.score };
             shown.push((neighbour, Row { key: hit.key.bytes, score, ..row }));

@@ -181,14 +181,35 @@ impl Checker {
 
     /// The same in a document index. Its hits get their rows instead of their values.
     pub(super) fn on_shown(&mut self, all: Vec<Option<Shown>>, rows: &mut BTreeMap<Key, Shown>) {
-        for ((Candidate { key, score, .. }, _), shown) in self.read.drain(..).zip(all) {
-            let Some(shown) = shown else { continue };
+        for ((candidate, _), shown) in std::mem::take(&mut self.read).into_iter().zip(all) {
+            let Some(mut shown) = shown else { continue };
+            if shown.moved.take().is_some_and(|moved| !self.keeps_turn(&candidate, moved)) {
+                continue;
+            }
+            let Candidate { key, score, .. } = candidate;
             rows.insert(key.clone(), shown);
             let (value, snippet, fallback) = Default::default();
             let hit = Hit { key, score, value, expiry_ms: 0, siblings: 1, snippet, fallback };
             self.result.hits.push(hit);
         }
         self.bytes = rows.values().map(|shown| shown.row.bytes()).sum();
+    }
+
+    /// Gives a candidate that has changed its new place. If unread matches may come before that, it
+    /// waits behind them, and `false` is returned.
+    fn keeps_turn(&mut self, candidate: &Candidate, (place, text_hash): (Place, u64)) -> bool {
+        let key = &candidate.key;
+        let ahead = self.queue.partition_point(|(other, _)| *other < place);
+        let is_listed = ahead < self.queue.len() || !self.has_more;
+        if ahead == 0 && is_listed || self.examined.get(key).is_some_and(|old| place <= *old) {
+            self.examined.insert(key.clone(), place);
+            return true;
+        }
+        self.examined.remove(key);
+        if is_listed {
+            self.queue.insert(ahead, (place, Candidate { text_hash, ..candidate.clone() }));
+        }
+        false
     }
 
     /// Where this page ends, if another one may follow.

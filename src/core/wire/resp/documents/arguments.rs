@@ -103,6 +103,8 @@ impl Rest<'_> {
                 "NOSTOPWORDS" => options.keeps_stop_words = true,
                 // The count is always exact.
                 "WITHCOUNT" | "WITHOUTCOUNT" => {}
+                // A search has its usual timeout, and never returns a part of its result.
+                "TIMEOUT" => _ = self.number::<u64>()?,
                 "SCORER" if SCORERS.iter().any(|name| self.take(name)) => {}
                 "SCORER" => return Err(unsupported(&format!("SCORER {}", self.text()?)).into()),
                 "DIALECT" => match self.number()? {
