@@ -32,6 +32,7 @@ pub(crate) enum Reader {
     RangeReads,
     Notifications,
     Expiry,
+    Cut,
     ChunkSweeper,
     Eviction,
     HintRecovery,

@@ -406,6 +406,7 @@ impl Features {
         for reader in [
             Reader::Notifications,
             Reader::Expiry,
+            Reader::Cut,
             Reader::ChunkSweeper,
             Reader::Eviction,
             Reader::HintRecovery,
@@ -432,6 +433,7 @@ impl Features {
                 });
             }
             Reader::Expiry => expiry::on_fetched(cx, token),
+            Reader::Cut => cut::expired::on_fetched(cx, token),
             Reader::ChunkSweeper => self.sweeper.run(cx),
             Reader::Eviction => self.evictor.on_fetched(cx, &self.consensus, token),
             Reader::HintRecovery => self.hints.resume_recovery(cx, token),

@@ -97,11 +97,32 @@ impl Expired {
                 Some((key, Lookup::Found(object))) if key.bucket == bucket => {
                     return Some((key, object));
                 }
-                Some((_, Lookup::Cold)) => _ = self.pending.insert(partition),
+                Some((_, Lookup::Cold)) => {
+                    self.pending.insert(partition);
+                    let deletes = self.hidden_upto_ms.is_none();
+                    if deletes && cx.partitions.expiring.expired.contains(token) {
+                        cx.loader.wait(Reader::Cut, token);
+                    }
+                }
                 Some((_, Lookup::Found(_) | Lookup::Absent | Lookup::Unknown)) | None => {}
             }
         }
         None
+    }
+}
+
+/// Asks the log to delete an expired key whose record has just been read for a collect. A record
+/// that does not fit the cache is on the disk again by the next collect.
+pub(crate) fn on_fetched(cx: &mut Context<'_>, token: Token) {
+    let mut entries = Vec::new();
+    cx.table.page(token, token, 1, &mut entries);
+    for entry in entries {
+        if let Some((key, Lookup::Found(object))) = cx.table.read(&entry).0
+            && cx.view.layout().is_some_and(|layout| has_durable_expiry(layout, key.bucket))
+            && object.absent_at_ms().is_some_and(|at_ms| at_ms <= cx.now.unix_ms)
+        {
+            _ = log_requests::delete_if_expired(cx, key);
+        }
     }
 }
 
