@@ -48,13 +48,14 @@ ARGUMENTS = {
     "shardchannel": "secret",
     "name": "secrets",
     "script": "return 1",
+    "type": "TAG",
     "version": "3",
 }
 #: The commands without keys that a limited user may send. All others must be refused.
 HARMLESS = re.compile(
     r"asking|auth|dbsize|discard|echo|exec|flushdb|hello|info|keys|multi|ping|p?unsubscribe|quit"
     r"|randomkey|readonly|readwrite|reset|scan|select|time|unwatch|wait"
-    r"|sunsubscribe|waitaof|pubsub shardnumsub|role|sentinel .*"
+    r"|sunsubscribe|waitaof|pubsub shardnumsub|role|sentinel .*|ft\.(_list|aggregate|info|search)"
     r"|kv\.(conflicts|consistency|id|search|session)|command( (count|docs|getkeys|help|info|list))?"
     r"|client (getname|getredir|help|id|info|kill|list|no-evict|no-touch|reply|setinfo|setname"
     r"|caching|tracking|trackinginfo|unblock)"
@@ -402,6 +403,24 @@ class Access(Case):
         self.assertEqual(([hit["key"] for hit in found["hits"]], found["total"]), (["a"], 1))
         self.assertEqual(client.json("SEARCH", query="secret")["code"], "not_permitted")
         self.assertEqual(client.json("INDEX_REBUILD", bucket="articles")["code"], "not_permitted")
+
+    def test_a_document_index_shows_a_user_only_the_keys_of_its_scope(self):
+        root, client = self.redis("root"), self.redis("shop")
+        self.assertEqual(root.say("FT.CREATE things SCHEMA 1 TAG"), "OK")
+        self.addCleanup(root.say, "FT.DROPINDEX things")
+        client.say("HSET cart:thing 1 own")
+        self.addCleanup(root.say, "DEL cart:thing")
+        query = "FT.SEARCH things @1:{own|secret} NOCONTENT"
+        wait_for("the index", lambda: {"cart:thing", FOREIGN + "hash"} <= set(root.say(query)))
+        self.assertIn("cart:thing", client.say(query))
+        for line in (query, "FT.SEARCH things *", "FT.AGGREGATE things * LOAD 2 @__key @1"):
+            reply = client.say(line)
+            self.assertIn("cart:thing", str(reply))
+            self.assertNotIn("secret", str(reply))
+        self.assertEqual(client.say("FT._LIST"), ["things"])
+        client.say("SELECT 1")
+        for line in ("FT._LIST", "FT.INFO things", query):
+            self.refused(client.say(line))
 
     def test_a_user_with_prefixes_searches_as_if_there_were_no_other_keys(self):
         own = {f"cart:{it}": "red " * it + f"apple pie{it}" for it in range(1, 9)}

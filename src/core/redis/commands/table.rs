@@ -151,7 +151,7 @@ mod tests {
             }
             assert_ne!(command.arity, 0, "{}", command.name);
             assert!(!command.summary.is_empty(), "{}", command.name);
-            let keyless = [Control::Flushall, Control::Flushdb, Control::Publish];
+            let keyless = [Control::Flushall, Control::Flushdb, Control::Ft, Control::Publish];
             let is_keyless = keyless.into_iter().any(|control| command.is(control));
             let has_keys = command.keys.2 > 0
                 || command.key_count_at.is_some()

@@ -29,7 +29,7 @@ const QUERIES: [(&str, &str); 31] = [
     ("@code:user", "1"),
     ("@code:user_1", "0"),
     ("@code:us*", "01"),
-    ("@title|code:(running -foxes)", "2"),
+    ("@title|code:(running -dog)", "0"),
     ("@title:quick dog | fox", "012"),
     ("\"quick dog\"", "1"),
     ("\"dog quick\"", ""),

@@ -44,7 +44,10 @@ impl Planner {
             Request { left_ms: CHANGE_TIMEOUT_MS, ..Request::new(op) }
         };
         let (name, edit) = match command.name {
-            "ft._list" => return Ok(self.immediate(Body::Indexes(bucket))),
+            "ft._list" => {
+                session.access.scope().map_or(Ok(()), |scope| scope.check_bucket(bucket))?;
+                return Ok(self.immediate(Body::Indexes(bucket)));
+            }
             "ft.search" => {
                 let wanted = arguments::of_search(arguments)?;
                 let has_fields = wanted.projection != Projection::default();
