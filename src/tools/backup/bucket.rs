@@ -152,7 +152,10 @@ impl Settings {
             ("search_fields", format!("{search_fields:?}")),
             ("embed_fields", format!("{embed_fields:?}")),
             ("search_prefixes", format!("{search_prefixes:?}")),
-            ("ft_indexes", format!("{:?}", Vec::from_iter(ft_indexes.iter().map(|it| &it.name)))),
+            (
+                "ft_indexes",
+                format!("{:?}", ft_indexes.iter().map(|it| &it.name).collect::<Vec<_>>()),
+            ),
         ]
     }
 
