@@ -107,6 +107,11 @@ fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
 }
 
 #[test]
+fn a_scenario_retires_a_departed_member() {
+    assert_reaches("a_hint_outlives_its_leader", &["the actors of a departed member were retired"]);
+}
+
+#[test]
 fn scenarios_cross_the_bounds_of_retries() {
     assert_reaches("a_hint_drops_its_oldest_writes", &["a hint dropped its oldest writes"]);
     assert_reaches(

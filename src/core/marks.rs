@@ -138,6 +138,7 @@ pub const NAMES: &[&str] = &[
     "a replica merged siblings",
     "a plain write was too old to win against the log",
     "old actors were retired",
+    "the actors of a departed member were retired",
     "a rebuild waited for every holder",
     "a restart skipped a rebuild that was done",
     "a full replica caught up from its reserve",

@@ -482,6 +482,8 @@ bugs! {
     RegainedCopyIncomplete = "regained-copy-incomplete",
     /// A replica takes over the retirement of actors although it lacks some of their events. D1.
     ActorsRetiredAlone = "actors-retired-alone",
+    /// The actors of a departed member are retired while a hint has one of their writes. D1.
+    DepartedRetiredEarly = "departed-retired-early",
     /// The evaluator counts the fields that HSET has changed instead of those that it has added.
     /// K1.
     HashWriteMiscounted = "hash-write-miscounted",

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Actor, Dot, VersionVector};
+use super::{Actor, Dot, NodeTag, VersionVector};
 use crate::hash::Fingerprint;
 use crate::planted::{Bug, planted};
 use crate::prefetch;
@@ -211,7 +211,7 @@ impl PartitionClock {
     }
 
     /// Drops the events of every actor of one node.
-    pub(crate) fn without_node(mut self, node: super::NodeTag) -> Self {
+    pub(crate) fn without_node(mut self, node: NodeTag) -> Self {
         self.0.retain(|(actor, _)| actor.tag() != node);
         self
     }
@@ -256,6 +256,37 @@ impl PartitionClock {
             actors.filter(|actor| actor.tag() == current.tag() && *actor < current).skip(1);
         let last = earlier.next()?;
         earlier.next().map(|_| Dot::retirement(last, self.until(last).events()))
+    }
+
+    /// The retirement entry that would replace all actors of a node, unless they are retired.
+    pub(crate) fn retirement_of(&self, node: NodeTag) -> Option<Dot> {
+        let last = self.entries().filter(|entry| entry.actor.tag() == node).last()?;
+        (!last.is_retirement())
+            .then(|| Dot::retirement(last.actor, self.until(last.actor).events()))
+    }
+
+    /// The node of each actor that is not retired, in ascending order.
+    pub(crate) fn unretired_nodes(&self) -> impl Iterator<Item = NodeTag> {
+        let unretired = self.entries().filter(|entry| !entry.is_retirement());
+        unretired.map(|entry| entry.actor.tag()).filter(|&node| node != NodeTag(0))
+    }
+
+    /// For each entry, whether it retires all actors of its node. In a replica's clock, only a
+    /// departed member has such an entry.
+    pub(crate) fn departures(&self) -> impl Iterator<Item = bool> {
+        let next = self.0.iter().skip(1).map(|(actor, _)| Some(actor.tag())).chain([None]);
+        let entries = self.entries().zip(next);
+        entries.map(|(entry, next)| entry.is_retirement() && next != Some(entry.actor.tag()))
+    }
+
+    /// Forgets how many events departed members have made. The clock still covers the same events.
+    #[must_use]
+    pub(crate) fn without_departed_counts(&self) -> Self {
+        let mut clock = self.clone();
+        for ((actor, reach), _) in clock.0.iter_mut().zip(self.departures()).filter(|it| it.1) {
+            reach.base = Dot::retirement(*actor, 0).seq;
+        }
+        clock
     }
 
     /// Whether `actor` is retired, or this clock has events of a later actor of its node.

@@ -6,6 +6,9 @@
 //! plus the number of those events, so a clock still counts as many events as before, and can be
 //! compared with one that lists the actors.
 //!
+//! A member keeps entries for its last two actors. One that has departed is left with its
+//! retirement entry alone. That entry must stay, because stored values still carry its dots.
+//!
 //! A retirement entry is stored, sent and joined like any other.
 //! `shard/replication/anti_entropy/retirement.rs` decides when one is made.
 
@@ -22,7 +25,7 @@ impl Dot {
     }
 
     /// Whether this dot is a retirement entry instead of an event.
-    pub(crate) fn is_retirement(self) -> bool {
+    pub fn is_retirement(self) -> bool {
         self.seq / RETIRED == 1
     }
 

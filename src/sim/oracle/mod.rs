@@ -24,7 +24,7 @@
 //! * C1: replicas converge within 30 s of the last fault without reads, and stay equal; counts and
 //!   scans are then exact.
 //! * C4: where all replicas have the same events, a node keeps at most two clock entries for its
-//!   earlier starts.
+//!   earlier starts. Once no member holds a hint, the actors of departed members are retired.
 //! * C2, C3: a replica restores a value that it has silently lost or altered; the content check
 //!   repairs nothing else.
 //! * Q1: a majority read sees what a majority acknowledged; a scan lists each key once.

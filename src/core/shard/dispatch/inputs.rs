@@ -354,7 +354,7 @@ impl Features {
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
             Message::Ring(message) => {
-                self.ring.on_message(cx, &mut self.anti_entropy, from, message);
+                self.ring.on_message(cx, (&mut self.anti_entropy, &self.hints), from, message);
             }
             Message::Changes(message) => self.observers.with(cx, |cx, observers| {
                 changes::on_message(

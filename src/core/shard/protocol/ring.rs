@@ -28,6 +28,15 @@ pub enum RingMessage {
     AskRequests(RequestsPage),
     /// The page.
     Requests(Box<Requests>),
+    /// Asks whether a member has handed over all that it held of a partition for other nodes.
+    AskIfDrained(PartitionId),
+    /// It has.
+    Drained {
+        /// The partition.
+        partition: PartitionId,
+        /// The ring epoch that the member has reached.
+        epoch: u32,
+    },
 }
 
 /// The position of a remembered request: its key's token, its id and its fingerprint.
@@ -57,9 +66,10 @@ pub struct Requests {
 impl RingMessage {
     pub(crate) fn route(&self) -> Route {
         match self {
-            Self::AskClock { partition } | Self::Clock { partition, .. } => {
-                Route::Partition(*partition)
-            }
+            Self::AskClock { partition }
+            | Self::Clock { partition, .. }
+            | Self::AskIfDrained(partition)
+            | Self::Drained { partition, .. } => Route::Partition(*partition),
             Self::AskRequests(page) => Route::Partition(page.partition),
             Self::Requests(reply) => Route::Partition(reply.page.partition),
         }

@@ -2,7 +2,6 @@
 //! it may serve them.
 
 use std::collections::BTreeMap;
-use std::mem;
 
 use super::ring::{Rebuilds, Ring};
 use super::{AntiEntropy, BatchLocks, holds, undo};
@@ -126,7 +125,9 @@ impl Ownership {
         }
         let asks_all = self.is_restored && self.loss.is_some_and(|loss| !loss.is_rebuilt);
         for owned in cx.partitions.iter_mut() {
-            owned.has_orphans |= asks_all && owned.is_rebuilding();
+            if asks_all {
+                owned.rebuild_from_all_holders();
+            }
             owned.set_checking_rollback(view.recall == RollbackStatus::Asking);
         }
         cx.partitions.open(view.actor);
@@ -172,8 +173,7 @@ impl Ownership {
             .able_to(Duty::BeSource, id)
             .is_some_and(|owned| owned.clock().includes(&self.stored_clock(id)));
         let is_heard = |node: &NodeId| cx.view.is_me(*node) || sources.contains(node);
-        let was_unverified =
-            cx.partitions.owned_mut(id).is_some_and(|owned| mem::take(&mut owned.is_unverified));
+        let was_unverified = cx.partitions.owned_mut(id).is_some_and(Partition::end_verification);
         if self.rebuilding
             && (is_covered && !was_unverified || cx.view.holders(id).iter().all(is_heard))
         {
@@ -190,10 +190,16 @@ impl Ownership {
         id: PartitionId,
         is_complete: bool,
     ) {
+        let former_clock = self.last_clocks.remove(&id);
         let (state, mut clock) = if is_complete {
-            (State::Ready, self.recovered.remove(&id).unwrap_or_default())
+            let is_unverified = self.rebuilding
+                && cx.view.holders(id).len() > 1
+                && self.rebuilds.lacks_events(id, layout.partitions);
+            let state = if is_unverified { State::Unverified } else { State::Ready };
+            (state, self.recovered.remove(&id).unwrap_or_default())
         } else {
-            (State::Rebuilding, PartitionClock::new())
+            let claimed = self.recovered.get(&id).filter(|_| layout.must_receive(view.me, id));
+            (State::rebuilding(former_clock, claimed.cloned()), PartitionClock::new())
         };
         if planted(Bug::SealedActorDropped) {
             clock = clock.without_sealed();
@@ -204,16 +210,8 @@ impl Ownership {
         }
         let mut partition = Partition::new(id, clock, state, dot_log);
         partition.since = layout.ring_epoch();
-        partition.is_unverified = is_complete
-            && self.rebuilding
-            && cx.view.holders(id).len() > 1
-            && self.rebuilds.lacks_events(id, layout.partitions);
         if let Some(last) = self.minted.remove(&id) {
             partition.resume_minting(last);
-        }
-        partition.former_clock = self.last_clocks.remove(&id).filter(|_| !is_complete);
-        if !is_complete && layout.must_receive(view.me, id) {
-            partition.claimed = self.recovered.get(&id).cloned().map(Box::new);
         }
         cx.partitions.own(partition);
         undo::open(cx, id);

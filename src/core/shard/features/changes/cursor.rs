@@ -6,8 +6,8 @@
 //! can misplace only that consumer's own feed.
 //!
 //! Most clocks have the same actors. Each such list is written only once too, so an entry of a
-//! clock costs no more than its number of events. The tag of the feed shares a number with the time
-//! at which the consumer caught up.
+//! clock costs no more than its number of events, and that of a departed member costs nothing. The
+//! tag of the feed shares a number with the time at which the consumer caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,9 +73,20 @@ enum Format {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Column {
     actor: Actor,
-    /// Whether the column's number counts the events of retired actors.
-    is_retirement: bool,
-    has_gaps: bool,
+    kind: ColumnKind,
+}
+
+/// What a clock has for a column.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ColumnKind {
+    /// The number of the actor's events.
+    Events = 0,
+    /// That number, and the events after a gap.
+    EventsWithGaps = 1,
+    /// The number of the events of retired actors.
+    Retired = 2,
+    /// Nothing, because every replica has had all events of a departed member.
+    Departed = 3,
 }
 
 impl Cursor {
@@ -216,26 +227,32 @@ impl Writer {
 
     fn clock(&mut self, clock: &PartitionClock) {
         self.columns(clock);
-        for (actor, seq, above) in clock.parts() {
-            self.events(Dot { actor, seq }.covered_events(), above);
+        for ((actor, seq, above), is_departed) in clock.parts().zip(clock.departures()) {
+            if !is_departed {
+                self.events(Dot { actor, seq }.covered_events(), above);
+            }
         }
     }
 
     fn columns(&mut self, clock: &PartitionClock) {
         let columns = || {
-            clock.parts().map(|(actor, seq, above)| {
-                let is_retirement = Dot { actor, seq }.is_retirement();
-                Column { actor, is_retirement, has_gaps: !above.is_empty() }
+            clock.parts().zip(clock.departures()).map(|((actor, seq, above), is_departed)| {
+                let kind = match above {
+                    _ if is_departed => ColumnKind::Departed,
+                    _ if Dot { actor, seq }.is_retirement() => ColumnKind::Retired,
+                    [] => ColumnKind::Events,
+                    [..] => ColumnKind::EventsWithGaps,
+                };
+                Column { actor, kind }
             })
         };
         let (number, is_new) = number_of(&mut self.lists, columns().collect());
         self.put(&[number]);
         if is_new {
             self.put(&[clock.actors() as u64]);
-            for Column { actor, is_retirement, has_gaps } in columns() {
-                let flags = u64::from(is_retirement) << 1 | u64::from(has_gaps);
+            for Column { actor, kind } in columns() {
                 let (number, is_new) = number_of(&mut self.actors, actor);
-                self.put(&[number << 2 | flags]);
+                self.put(&[number << 2 | kind as u64]);
                 if is_new {
                     self.put(&[actor.0]);
                 }
@@ -320,11 +337,13 @@ impl Reader<'_> {
         let mut shared = shared.into_iter().flatten();
         for _ in 0..count {
             let column = shared.next().or_else(|| self.column());
-            let Column { actor, is_retirement, has_gaps } =
-                column.filter(|column| Some(column.actor) > last)?;
-            let events = self.at_most(EVENT_MAX)?;
-            let base = if is_retirement { Dot::retirement(actor, events).seq } else { events };
-            let words = if has_gaps { self.number()? } else { 0 };
+            let Column { actor, kind } = column.filter(|column| Some(column.actor) > last)?;
+            let (base, words) = match kind {
+                ColumnKind::Events => (self.at_most(EVENT_MAX)?, 0),
+                ColumnKind::EventsWithGaps => (self.at_most(EVENT_MAX)?, self.number()?),
+                ColumnKind::Retired => (Dot::retirement(actor, self.at_most(EVENT_MAX)?).seq, 0),
+                ColumnKind::Departed => (Dot::retirement(actor, 0).seq, 0),
+            };
             let word = |_| Some((self.at_most(EVENT_MAX / 64)?, self.number()?));
             let above: Vec<(u64, u64)> = (0..words).map(word).collect::<Option<_>>()?;
             if !above.is_sorted_by(|a, b| a.0 < b.0) || above.iter().any(|(_, bits)| *bits == 0) {
@@ -347,16 +366,22 @@ impl Reader<'_> {
 
     fn column(&mut self) -> Option<Column> {
         let head = self.number()?;
-        let (number, is_retirement) = match self.format {
-            Format::ListedActors => (head >> 1, false),
-            Format::SharedActors | Format::SharedTime => (head >> 2, head & 2 != 0),
+        let (number, kind) = match self.format {
+            Format::ListedActors => (head >> 1, head & 1),
+            Format::SharedActors | Format::SharedTime => (head >> 2, head & 3),
+        };
+        let kind = match kind {
+            0 => ColumnKind::Events,
+            1 => ColumnKind::EventsWithGaps,
+            2 => ColumnKind::Retired,
+            _ => ColumnKind::Departed,
         };
         let number = usize::try_from(number).ok()?;
         if number == self.actors.len() {
             let actor = Actor(self.number()?);
             self.actors.push(actor);
         }
-        Some(Column { actor: *self.actors.get(number)?, is_retirement, has_gaps: head & 1 != 0 })
+        Some(Column { actor: *self.actors.get(number)?, kind })
     }
 
     fn at_most(&mut self, max: u64) -> Option<u64> {
@@ -390,6 +415,8 @@ mod tests {
                 reported.add(Dot { actor: Actor(u64::MAX - seq % 2), seq });
             }
             reported.retire(Dot::retirement(Actor(5), number));
+            reported.add(Dot { actor: Actor(6), seq: 1 });
+            reported.retire(Dot::retirement(Actor::new(NodeTag(1), 5), 0));
             let bookmark = Bookmark { journal: number % 2, offset: 9, ..Bookmark::default() };
             let seen = (number == 1).then(|| reported.clone());
             Position { reported, seen, bookmark, scan: (number == 2).then_some(Token(u64::MAX)) }
@@ -481,5 +508,23 @@ mod tests {
         let bytes = cursor.encode(CLUSTER, &filter(1, ""));
         assert_eq!(bytes.len() / 1_024, 11);
         assert_eq!(Cursor::decode_unverified(&bytes), Some(cursor));
+    }
+
+    #[test]
+    fn departed_members_take_no_bytes_in_a_partition() {
+        let (mut listed, nodes) = (PartitionClock::new(), (1..=52).map(NodeTag));
+        nodes.clone().for_each(|node| listed.add_run(Actor::new(node, 7), 1..=4_000));
+        let mut retired = listed.clone();
+        nodes.for_each(|node| retired.retire(listed.retirement_of(node).unwrap()));
+        assert_eq!(retired.events(), listed.events());
+        let position = Position { reported: retired.clone(), ..Position::default() };
+        let cursor = Cursor { positions: vec![position; 1_024], ..Cursor::default() };
+        let bytes = cursor.encode(CLUSTER, &filter(1, ""));
+        assert_eq!(bytes.len() / 1_024, 2);
+        let reported = &Cursor::decode_unverified(&bytes).unwrap().positions[0].reported;
+        assert_eq!(*reported, retired.without_departed_counts());
+        for replica in [listed, retired] {
+            assert!(replica.includes(reported) && reported.includes(&replica));
+        }
     }
 }

@@ -187,7 +187,9 @@ impl Frontier {
             return false;
         };
         self.part(number).is_some_and(|part| {
-            part.follows(*bookmark) && part.clocks.get(PartitionId(number)) == reported
+            let clock = part.clocks.get(PartitionId(number));
+            part.follows(*bookmark)
+                && (clock == reported || clock.without_departed_counts() == *reported)
         })
     }
 

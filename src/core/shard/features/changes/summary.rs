@@ -169,7 +169,7 @@ impl Summary {
     fn digest(&self, group: &[Position]) -> u64 {
         let mut digest = Fingerprint::default();
         for Position { reported, seen, scan, .. } in group {
-            digest.add(&reported.digest().to_le_bytes());
+            digest.add(&reported.without_departed_counts().digest().to_le_bytes());
             digest.add(&[u8::from(seen.is_some() || scan.is_some() && self.places.is_empty())]);
         }
         digest.finish()

@@ -11,7 +11,9 @@ use rand::seq::IndexedRandom as _;
 
 use super::*;
 use crate::api::{Attempt, Expiry, RequestId};
-use crate::causality::{EXPIRY_TAG, NodeTag, Overwrite, PART_TAG_MIN, RoundId, merge};
+use crate::causality::{
+    EXPIRY_TAG, NodeTag, Overwrite, PART_TAG_MIN, RoundId, fill_from_siblings, merge,
+};
 use crate::shard::replica::requests::WriteIdentity;
 use crate::time::Hlc;
 use Step::{

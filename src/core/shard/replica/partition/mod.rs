@@ -30,6 +30,7 @@ mod retry_markers;
 mod retry_model;
 pub(crate) mod schedule;
 pub(crate) mod stability;
+mod state;
 pub(crate) mod stream;
 mod stripped;
 mod successor;
@@ -48,14 +49,13 @@ use super::{Condition, Duty, Record, Table};
 use crate::api::Cause;
 use crate::bounds::Bound;
 use crate::causality::{
-    Actor, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
-    fill_from_siblings, reconcile, strip,
+    Actor, Dot, Dots, Entry, NodeId, NodeTag, Object, PartitionClock, VersionVector, fill,
+    reconcile, strip,
 };
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{REFUSED_BUCKET, ReplicaItem, Seq, Witness};
-use crate::time::Hlc;
 use compared_range::Comparison;
 use dot_log::DotLog;
 use doubt::Doubt;
@@ -66,21 +66,12 @@ use open_rounds::OpenRounds;
 use removals::{Merge, purge_needs_event};
 use retry_markers::RetryMarkers;
 use stability::Stability;
+pub(crate) use state::State;
+use state::{Disputes, drop_what_the_log_has_read};
 use stripped::Stripped;
 use tentative::TentativeWrites;
 use undo::UndoLog;
 pub(crate) use write::{Minted, Seen, Write, WriteEffect};
-
-/// Whether a replica may serve its partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum State {
-    /// The replica holds everything that its clock covers.
-    Ready,
-    /// The replica lost an unknown part of its data. It accepts replicated writes but serves no
-    /// reads.
-    #[default]
-    Rebuilding,
-}
 
 /// The replica of one partition.
 #[derive(Debug, Default)]
@@ -112,30 +103,9 @@ pub(crate) struct Partition {
     /// clock covers it. Grouped by actor, because some actor's event may be lost for good.
     garbage: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
     pub(crate) stripped: Stripped,
-    /// While rebuilding: the tokens written since the data loss.
-    renewed: BTreeSet<Token>,
-    /// While rebuilding a partition that this process gave up intact: its clock at that time, which
-    /// completes the contexts of the records that are left from then.
-    pub(crate) former_clock: Option<PartitionClock>,
-    /// While a ring change copies the partition here: the events that the WAL claims from an
-    /// earlier time. The next start claims them again, so the copy must include every one that
-    /// still exists.
-    pub(crate) claimed: Option<Box<PartitionClock>>,
-    /// While rebuilding: keys with a version that has lost its context and that the sender of a
-    /// merged object did not know. Only another replica can say what that version replaced. The
-    /// set also has the keys of which only this replica has removed a version, and those on which
-    /// the sources of a comparison differ although no clock shows it.
-    pub(crate) unconfirmed: BTreeSet<Key>,
-    /// The keys of `unconfirmed` that have gained a sibling, which the version without a context
-    /// may once have replaced. Their repair mints an event, because a feed's cursor may already
-    /// cover the sibling's dot.
-    revived: BTreeSet<Key>,
-    /// While rebuilding: the replica has a version that lost its context and that the replicas
-    /// asked so far do not know. Any other holder may be the only one that knows what that version
-    /// replaced. A data directory that is marked as restored is assumed to have such versions.
-    pub(crate) has_orphans: bool,
-    /// Whether the clock may have events without their effects (`ring/rebuilds.rs`).
-    pub(crate) is_unverified: bool,
+    pub(crate) disputes: Disputes,
+    /// The departed members whose actors this replica retires (`ring/departures.rs`).
+    pub(crate) departed: Vec<NodeTag>,
     /// A write that this replica had no room for, and a node that has the write.
     pub(crate) missed: Option<(Dot, NodeId)>,
     /// The writes that the log may have acknowledged without this replica having applied them.
@@ -196,11 +166,6 @@ impl Partition {
         None
     }
 
-    /// Whether the replica lost unknown data and has not recovered it yet.
-    pub(crate) fn is_rebuilding(&self) -> bool {
-        self.state == State::Rebuilding
-    }
-
     /// Whether the replica is rebuilding and past the rollback check, so that its surviving data is
     /// all it will have without help from others.
     pub(crate) fn has_lost_data(&self) -> bool {
@@ -216,7 +181,9 @@ impl Partition {
     /// but may be behind what this replica has since acknowledged. `dot_log` must be empty.
     pub(crate) fn forget(&mut self, dot_log: DotLog) {
         assert!(self.actor.is_none(), "nothing is minted during the rollback check");
-        self.state = State::Rebuilding;
+        if !self.is_rebuilding() {
+            self.state = State::default();
+        }
         self.clock = PartitionClock::new();
         self.dot_log = dot_log;
     }
@@ -254,23 +221,10 @@ impl Partition {
     /// Fills the context of an object at `token`. Must be called in the step that read it (rule
     /// R1). A rebuilding replica fills from the siblings alone (rule R5) until its keys have been
     /// compared with other replicas.
-    pub(crate) fn fill_context(&self, token: Token, mut stored: Object) -> Object {
-        // A context that covers its own siblings was stored whole, as during a rebuild.
-        let is_whole = |object: &Object| {
-            !object.entries.is_empty() && object.dots().all(|dot| object.ctx.covers(dot))
-        };
-        if self.has_lost_context(token) {
-            // An absent record may have been purged since, and only the log spreads its own writes.
-            let has_plain_value = stored.dots().any(|dot| !dot.actor.is_log());
-            if let Some(clock) = self.former_clock.as_ref().filter(|_| has_plain_value) {
-                stored = fill(stored, clock);
-            } else if !is_whole(&stored) {
-                stored.ctx = VersionVector::new();
-            }
-        }
-        let object = match self.state {
-            State::Ready => fill(stored, &self.clock),
-            State::Rebuilding => fill_from_siblings(stored),
+    pub(crate) fn fill_context(&self, token: Token, stored: Object) -> Object {
+        let object = match self.rebuild() {
+            Some(rebuild) => rebuild.fill(token, stored),
+            None => fill(stored, &self.clock),
         };
         self.compared(token, object)
     }
@@ -294,20 +248,6 @@ impl Partition {
             object.ctx.join(known);
         }
         object
-    }
-
-    /// Whether a token's stored contexts are unusable because they were stripped against a clock
-    /// that is now lost. Using them could keep one deleted value deleted while resurrecting
-    /// another.
-    pub(crate) fn has_lost_context(&self, token: Token) -> bool {
-        self.state == State::Rebuilding && !self.renewed.contains(&token)
-    }
-
-    /// Records a write to a key of this token.
-    pub(crate) fn record_put(&mut self, token: Token) {
-        if self.has_lost_context(token) {
-            self.renewed.insert(token);
-        }
     }
 
     /// Counts a put, unless it only removes what no read shows.
@@ -362,11 +302,9 @@ impl Partition {
     pub(crate) fn adopt(&mut self, known: &PartitionClock) {
         self.clock.join(known);
         self.dot_log.mark_incomplete();
-        self.state = State::Ready;
-        self.renewed.clear();
-        self.former_clock = None;
-        self.claimed = None;
-        self.has_orphans = false;
+        if self.is_rebuilding() {
+            self.state = State::Ready;
+        }
         self.locks.release(&self.clock, None);
     }
 
@@ -416,7 +354,8 @@ impl Partition {
     ) -> Option<Record> {
         let ReplicaItem { key, object, mut dots, stamp } = item;
         let is_corrupt = stored.is_none();
-        if let (State::Ready, Some(stored)) = (self.state, &stored) {
+        let is_rebuilding = self.is_rebuilding();
+        if let Some(stored) = stored.as_ref().filter(|_| !is_rebuilding) {
             self.stripped.note(key.token, stored);
         }
         let held = self.held_against(&key, stored, &object);
@@ -424,11 +363,11 @@ impl Partition {
         if planted(Bug::ReplicaOverwrites) {
             merged.clone_from(&object);
         }
-        if self.state == State::Rebuilding {
+        if is_rebuilding {
             drop_what_the_log_has_read(&mut merged);
-            self.note_unconfirmed(&key, &held, &object, &merged);
+            self.note_dispute(&key, [&held, &object, &merged]);
         }
-        let is_revived = self.may(Duty::SpreadRemoval) && self.revived.remove(&key);
+        let is_revived = self.may(Duty::SpreadRemoval) && self.disputes.take_revived(&key);
         if object.ctx.has_retry_markers() {
             let new = merged.entries.iter().filter(|entry| !held.ctx.covers(entry.dot));
             let marked = new.filter_map(Entry::name).filter(|&name| object.ctx.get(name) != 0);
@@ -444,9 +383,10 @@ impl Partition {
         // otherwise every read repair would write a record. During a key comparison the context
         // does matter, because the clocks that the replica is about to adopt do not cover all of
         // it.
-        let is_news = match self.state {
-            State::Rebuilding if self.comparison.is_none() => merged.entries != held.entries,
-            State::Ready | State::Rebuilding => merged != held,
+        let is_news = if is_rebuilding && self.comparison.is_none() {
+            merged.entries != held.entries
+        } else {
+            merged != held
         };
         if dots.is_empty() && !is_news && !is_corrupt && !is_new_stamp && !is_revived {
             sometimes!("a replicated write changed nothing");
@@ -473,25 +413,11 @@ impl Partition {
             dots.extend(self.removal_event());
             dots.sort_unstable();
         }
-        let object = match self.state {
-            State::Ready => strip(merged, &self.clock),
-            State::Rebuilding => merged,
-        };
+        let object = if is_rebuilding { merged } else { strip(merged, &self.clock) };
         let stamp = stamp.filter(|_| is_new_stamp);
         let cause = Cause::Write;
         let dots = dots.into();
         Some(Record { key, partition: self.id, object, dots, removed, stamp, cause })
-    }
-
-    /// Marks a key for a repair after the rebuild, if this replica knows more than the sender.
-    /// The event that would spread that knowledge may have been lost with the clock.
-    fn note_unconfirmed(&mut self, key: &Key, held: &Object, sent: &Object, merged: &Object) {
-        if held.dots().all(|dot| sent.ctx.covers(dot)) {
-            self.unconfirmed.extend((!missing(sent, merged).is_empty()).then(|| key.clone()));
-        } else if self.has_lost_context(key.token) {
-            self.unconfirmed.insert(key.clone());
-            self.revived.extend((!missing(merged, held).is_empty()).then(|| key.clone()));
-        }
     }
 
     /// What this replica knows of a key, for a merge with another replica's `object`.
@@ -508,7 +434,7 @@ impl Partition {
                     && !object.entries.is_empty()
                     && object.dots().all(|dot| stored.ctx.covers(dot)) =>
             {
-                self.unconfirmed.insert(key.clone());
+                self.disputes.add([key.clone()]);
                 self.compared(
                     key.token,
                     Object { entries: Vec::new(), ctx: object.dots().collect() },
@@ -606,11 +532,7 @@ impl Partition {
     /// The memory of what it notes about keys for a rebuild or a later collection, in bytes.
     pub(super) fn noted_bytes(&self) -> usize {
         let garbage: usize = self.garbage.values().map(BTreeSet::len).sum();
-        let keys = self.unconfirmed.iter().chain(&self.revived);
-        garbage * tree_bytes::<(u64, Token)>()
-            + self.renewed.len() * tree_bytes::<Token>()
-            + keys.map(|key| tree_bytes::<Key>() + key.bytes.len()).sum::<usize>()
-            + self.retries.memory_bytes()
+        garbage * tree_bytes::<(u64, Token)>() + self.rebuild_bytes() + self.retries.memory_bytes()
     }
 
     /// The actor that mints here, and the number of its last dot.
@@ -654,21 +576,4 @@ fn missing(before: &Object, after: &Object) -> Dots {
         .dots()
         .filter(|dot| after.entries.binary_search_by_key(dot, |entry| entry.dot).is_err())
         .collect()
-}
-
-/// Removes a plain value beside the value with which the log has replaced it. That one may have
-/// lost its context, and would then lose, because it has inherited the timestamp.
-fn drop_what_the_log_has_read(object: &mut Object) {
-    let Some(logged) = object.entries.iter().rfind(|entry| entry.dot.actor.is_log()) else {
-        return;
-    };
-    let was_read = |entry: &Entry| {
-        entry.hlc == logged.hlc
-            && !entry.dot.actor.is_log()
-            && !entry.is_part()
-            && entry.origin().is_none()
-    };
-    if let Some(index) = object.entries.iter().position(was_read).filter(|_| logged.hlc != Hlc(0)) {
-        object.ctx.raise_to(object.entries.remove(index).dot);
-    }
 }

@@ -3,7 +3,7 @@
 //! If a write is the next event of the log, has seen all that this replica holds of its key, and
 //! has seen nothing that this replica lacks, then the merge is that write with an empty context.
 
-use super::{Partition, State};
+use super::Partition;
 use crate::api::Cause;
 use crate::causality::{Dot, Dots, Entry, Object, VersionVector};
 use crate::shard::protocol::ReplicaItem;
@@ -20,9 +20,9 @@ impl Partition {
         let &[dot] = dots.as_slice() else { return None };
         let is_known = |event: Dot| event.seq <= self.clock.base_of(event.actor);
         let mut seen = object.ctx.iter().map(|(actor, seq)| Dot { actor, seq });
-        let is_successor = self.state == State::Ready
+        let is_successor = !self.is_rebuilding()
             && self.comparison.is_none()
-            && self.revived.is_empty()
+            && !self.disputes.has_revived()
             && stamp.is_none()
             && dot.actor.is_log()
             && self.clock.base_of(dot.actor).checked_add(1) == Some(dot.seq)
@@ -58,6 +58,7 @@ mod tests {
     use super::*;
     use crate::causality::{Actor, NodeTag, PartitionClock};
     use crate::hash::Key;
+    use crate::shard::replica::partition::State;
     use crate::time::Hlc;
 
     #[test]

@@ -7,6 +7,7 @@ use crate::api::collection::paged::Head;
 use crate::api::{Attempt, Expiry, RequestId};
 use crate::causality::{NodeId, NodeTag, Overwrite};
 use crate::shard::replica::WriteIdentity;
+use crate::time::Hlc;
 
 /// A read repaired a replica whose record was corrupt. The replica filled the empty object with its
 /// clock, which covered the value's dot, so the merge treated the value as deleted and the next
@@ -48,7 +49,7 @@ fn a_delete_whose_clock_was_lost_is_not_applied_by_half() {
     let entry = |dot| Entry::register(dot, Hlc(1), Bytes::from_static(b"v"));
     let both = Object { entries: dots.map(entry).into(), ctx: dots.into_iter().collect() };
     let half = Object { ctx: [dots[1]].into_iter().collect(), ..Object::default() };
-    let mut rebuilt = Partition { state: State::Rebuilding, ..ready(7) };
+    let mut rebuilt = Partition { state: State::default(), ..ready(7) };
     let replicated =
         |object| ReplicaItem { key: Key::plain("k"), object, dots: Vec::new(), stamp: None };
     let merged = rebuilt.absorb(Some(half.clone()), replicated(both.clone()), false).expect("news");
@@ -64,9 +65,9 @@ fn a_delete_that_only_a_rebuilding_replica_knows_stays_and_becomes_an_event() {
     let tombstone = Object { ctx: [dot].into_iter().collect(), ..Object::default() };
     let value = Object { entries: Object::of_event(dot).entries, ..tombstone.clone() };
     let mut item = ReplicaItem::of_state(Key::plain("k"), value);
-    let mut rebuilt = Partition { state: State::Rebuilding, ..ready(7) };
+    let mut rebuilt = Partition { state: State::default(), ..ready(7) };
     let kept = rebuilt.absorb(Some(tombstone), item.clone(), false).expect("news").object;
-    assert!(kept.entries.is_empty() && rebuilt.unconfirmed.contains(&item.key));
+    assert!(kept.entries.is_empty() && rebuilt.disputes.contains(&item.key));
     rebuilt.adopt(&PartitionClock::new());
     rebuilt.reissue_removal(&kept, &mut item);
     let event = rebuilt.absorb(Some(kept), item, false).expect("news");
@@ -80,11 +81,11 @@ fn a_sibling_that_only_a_rebuilding_replica_has_removed_is_repaired_afterwards()
     let both = Object { entries: dots.map(entry).into(), ctx: dots.into_iter().collect() };
     let one = Object { entries: vec![entry(dots[0])], ..both.clone() };
     let item = ReplicaItem::of_state(Key::plain("k"), both.clone());
-    let mut rebuilt = Partition { state: State::Rebuilding, ..ready(7) };
+    let mut rebuilt = Partition { state: State::default(), ..ready(7) };
     rebuilt.absorb(Some(both), item.clone(), false);
-    assert!(rebuilt.unconfirmed.is_empty());
+    assert!(!rebuilt.disputes.contains(&item.key));
     rebuilt.absorb(Some(one), item.clone(), false);
-    assert!(rebuilt.unconfirmed.contains(&item.key));
+    assert!(rebuilt.disputes.contains(&item.key));
 }
 
 #[test]
@@ -94,7 +95,7 @@ fn a_sibling_that_returns_in_a_rebuild_becomes_an_event() {
         Object { ctx: [dot].into_iter().collect(), ..Object::of_event(dot) }
     });
     let item = ReplicaItem::of_state(Key::plain("k"), older);
-    let mut rebuilt = Partition { state: State::Rebuilding, ..ready(7) };
+    let mut rebuilt = Partition { state: State::default(), ..ready(7) };
     let both = rebuilt.absorb(Some(newer), item.clone(), false).expect("news").object;
     rebuilt.adopt(&PartitionClock::new());
     let event = rebuilt.absorb(Some(both), item.clone(), false).expect("news");
@@ -110,7 +111,7 @@ fn a_former_owner_that_regains_a_partition_knows_what_its_values_replaced() {
     clock.add(newer);
     let merged = |stored| {
         let former_clock = Some(clock.clone());
-        let mut regained = Partition { state: State::Rebuilding, former_clock, ..ready(7) };
+        let mut regained = Partition { state: State::rebuilding(former_clock, None), ..ready(7) };
         let theirs = Object { ctx: [older].into_iter().collect(), ..Object::of_event(older) };
         let item = ReplicaItem::of_state(Key::plain("k"), theirs);
         regained.absorb(Some(stored), item, false).expect("news").object.dots().collect::<Vec<_>>()
@@ -127,7 +128,7 @@ fn a_value_of_the_log_that_has_lost_its_context_still_replaces_what_it_read() {
     };
     let (read, logged) = (at(Actor::new(NodeTag(1), 1), 1), at(Actor(9), 7));
     for (stored, sent) in [(&logged, &read), (&read, &logged)] {
-        let mut rebuilding = Partition { state: State::Rebuilding, ..ready(7) };
+        let mut rebuilding = Partition { state: State::default(), ..ready(7) };
         let item = ReplicaItem::of_state(Key::plain("k"), sent.clone());
         let record = rebuilding.absorb(Some(stored.clone()), item, false).expect("news");
         assert_eq!(record.object.entries, logged.entries);

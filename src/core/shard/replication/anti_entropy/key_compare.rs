@@ -288,7 +288,7 @@ impl KeyCompareOp {
         if let Some(owned) = cx.partitions.owned_mut(self.partition).filter(|_| self.only.is_none())
         {
             let sources: Vec<_> = self.lists.iter().flatten().skip(1).collect();
-            owned.unconfirmed.extend(lost_removals(&sources).cloned());
+            owned.disputes.add(lost_removals(&sources).cloned());
         }
         self.find_differences(cx);
         self.copy_listed(cx);
@@ -527,7 +527,7 @@ impl KeyCompareOp {
         let is_unknown = |object: &Object| object.dots().any(|dot| !self.known.contains(dot));
         let mut remains = self.rebuilding.iter().filter_map(|&index| self.lists[index].as_ref());
         let is_orphan = |(key, object): &(Key, Object)| {
-            (owned.has_lost_context(key.token) || owned.unconfirmed.contains(key))
+            (owned.has_lost_context(key.token) || owned.disputes.contains(key))
                 && is_unknown(object)
         };
         // The sources may have been full when this node purged its former copy (`ring/purge.rs`).
@@ -535,7 +535,8 @@ impl KeyCompareOp {
             if planted(Bug::RegainedCopyIncomplete) {
                 return false;
             }
-            owned.claimed.as_ref().is_some_and(|claimed| self.known.lacks(claimed) > 0)
+            let claimed = owned.rebuild().and_then(|rebuild| rebuild.claimed.as_ref());
+            claimed.is_some_and(|claimed| self.known.lacks(claimed) > 0)
         };
         let mut finds = owned.is_rebuilding()
             && !transfer::living_holders(cx.view, self.partition)
@@ -547,7 +548,9 @@ impl KeyCompareOp {
             finds = false;
         }
         sometimes!("a rebuild waited for every holder", finds);
-        owned.has_orphans |= finds;
+        if finds {
+            owned.rebuild_from_all_holders();
+        }
         finds
     }
 
@@ -703,10 +706,10 @@ impl KeyCompareOp {
         let owned = cx.partitions.owned_mut(self.partition).expect("it is owned, see above");
         sometimes!("a replica compared its keys with another one", owned.may(Duty::BeSource));
         sometimes!("a replica finished rebuilding after data loss", !owned.may(Duty::BeSource));
-        let unconfirmed = mem::take(&mut owned.unconfirmed);
+        let disputed = owned.disputes.take_for_repair();
         self.known.join(&self.held);
         cx.partitions.adopt(cx.table, self.partition, &self.known);
-        for key in &unconfirmed {
+        for key in &disputed {
             cx.repairs.add_corrupt(cx.now.mono, key.token, Some(key));
         }
         anti_entropy.clear_comparison(cx, self.partition);

@@ -3,7 +3,8 @@
 //! Each node retires its own, once every other holder of the partition has shown exactly the same
 //! events of them. The others take the entry over from its clock. Each holder must also know a
 //! later actor, because until then it would accept a delayed write that its leader has lost
-//! (`write/early.rs`).
+//! (`write/early.rs`). The first replica of a partition does the same for all actors of a departed
+//! member, once none of their writes can arrive any more (`ring/departures.rs`).
 //!
 //! The ordinary exchange of clocks usually shows that. But it takes many seconds to reach every
 //! partition and starts again after each restart. So a node asks at once about the partitions in
@@ -23,7 +24,7 @@ const OVERDUE_ENTRIES: usize = 3;
 const OVERDUE_PARTITIONS_MAX: usize = 1_024;
 
 impl AntiEntropy {
-    /// Retires this node's old actors wherever all holders agree on their events.
+    /// Retires old actors wherever all holders agree on their events.
     pub(crate) fn retire_actors(&mut self, cx: &mut Context<'_>) {
         if cx.is(Condition::DiskFull) {
             return;
@@ -44,6 +45,8 @@ impl AntiEntropy {
             }
             if all_agree {
                 sometimes!("old actors were retired");
+                let is_own = cx.view.me().is_some_and(|me| me.tag() == retirement.actor.tag());
+                sometimes!("the actors of a departed member were retired", !is_own);
                 self.retire(cx, partition, retirement);
                 for node in others {
                     self.pairs.entry((partition, node)).or_default().equal = None;
@@ -101,9 +104,10 @@ impl AntiEntropy {
         }
         let Some(owned) = cx.partitions.owned(pair.0) else { return };
         let is_agreed = |retirement: &Dot| {
-            let has_successor = theirs.has_successor_of(retirement.actor);
+            let is_over = theirs.has_successor_of(retirement.actor)
+                || owned.departed.contains(&retirement.actor.tag());
             let [ours, theirs] = [owned.clock(), theirs].map(|clock| clock.until(retirement.actor));
-            has_successor && ours.includes(&theirs) && theirs.includes(&ours)
+            is_over && ours.includes(&theirs) && theirs.includes(&ours)
         };
         let agreed = next_retirement(owned).filter(is_agreed);
         let peer = self.pairs.entry(pair).or_default();
@@ -121,10 +125,11 @@ impl AntiEntropy {
     }
 }
 
-/// The entry that this node would put in place of its old actors.
+/// The entry that this node would put in place of its old actors, or of a departed member's.
 pub(super) fn next_retirement(owned: &Partition) -> Option<Dot> {
     let current = owned.last_minted().0.filter(|_| owned.may(Duty::Purge))?;
-    owned.clock().retirement_before(current)
+    let departure = || owned.departed.iter().find_map(|&node| owned.clock().retirement_of(node));
+    owned.clock().retirement_before(current).or_else(departure)
 }
 
 fn is_overdue(cx: &Context<'_>, id: PartitionId, retirement: Dot) -> bool {

@@ -6,6 +6,7 @@
 
 mod catch_up;
 mod coverage;
+mod departures;
 pub(crate) mod fence;
 mod handover;
 mod lagging;
@@ -25,6 +26,7 @@ use crate::shard::replica::{Condition, Duty, Partition};
 use crate::time::Mono;
 use catch_up::CatchUps;
 use coverage::OwnerClock;
+use departures::Departures;
 use fence::Fence;
 use handover::Handovers;
 use purge::Purges;
@@ -46,6 +48,7 @@ pub(crate) struct Ring {
     handovers: Handovers,
     purges: Purges,
     catch_ups: CatchUps,
+    departures: Departures,
     last_round: Mono,
     next_round: Option<Mono>,
     /// The last report, and the put that it depends on.
@@ -96,6 +99,8 @@ impl Ring {
     /// Drops the progress of the last ring epoch.
     pub(crate) fn on_new_epoch(&mut self, cx: &mut Context<'_>) {
         self.handovers = Handovers::default();
+        self.departures = Departures::default();
+        cx.partitions.iter_mut().for_each(|owned| owned.departed.clear());
         // The owners may have changed, and this node may be one again.
         self.purges = Purges::default();
         cx.loader.cancel(Reader::RingPurge);
@@ -105,7 +110,7 @@ impl Ring {
     pub(crate) fn on_message(
         &mut self,
         cx: &mut Context<'_>,
-        anti_entropy: &mut AntiEntropy,
+        (anti_entropy, hints): (&mut AntiEntropy, &Hints),
         from: NodeId,
         message: RingMessage,
     ) {
@@ -118,6 +123,12 @@ impl Ring {
             }
             RingMessage::AskRequests(page) => self.on_ask_requests(cx, from, page),
             RingMessage::Requests(reply) => self.on_requests(cx, from, *reply),
+            RingMessage::AskIfDrained(partition) => {
+                self.on_ask_if_drained(cx, hints, (from, partition));
+            }
+            RingMessage::Drained { partition, epoch } => {
+                self.departures.on_drained(cx, from, (partition, epoch));
+            }
         }
     }
 
@@ -137,6 +148,7 @@ impl Ring {
             self.advance_purges(cx, ownership);
             self.advance_catch_ups(cx, consensus);
             self.report(cx, locks, hints, consensus);
+            self.departures.advance(cx);
         }
         let is_changing = cx.view.layout().is_some_and(|layout| layout.stage().is_some());
         if is_changing
@@ -146,7 +158,9 @@ impl Ring {
             || self.catch_ups.is_watching
         {
             self.touch();
-        } else if self.purges.len() > 0 && self.next_round.is_none() {
+        } else if (self.purges.len() > 0 || self.departures.is_waiting())
+            && self.next_round.is_none()
+        {
             self.next_round = Some(now.plus_ms(RETRY_MS));
         }
     }

@@ -96,7 +96,7 @@ impl Ring {
         let Some(owned) = cx.partitions.owned(id) else { return false };
         let transfers = &self.transfers;
         owned.is_rebuilding()
-            || owned.is_unverified && owned.may(Duty::BeSource)
+            || owned.is_unverified() && owned.may(Duty::BeSource)
             || layout.must_receive(me, id)
                 && owned.may(Duty::BeSource)
                 && !cx.partitions.is_settling
@@ -264,7 +264,7 @@ pub(crate) fn sources(cx: &Context<'_>, id: PartitionId) -> Option<Vec<NodeId>> 
     if sources.len() < needed || !covers_sites(cx, id, &sources) {
         return None;
     }
-    if cx.partitions.owned(id)?.has_orphans {
+    if cx.partitions.owned(id)?.rebuild().is_some_and(|rebuild| rebuild.needs_all_holders) {
         let rest: Vec<_> =
             living_holders(cx.view, id).filter(|node| !sources.contains(node)).collect();
         sources.extend(rest);
