@@ -14,11 +14,10 @@ use crate::clients::SCENARIO;
 use crate::machines::Host;
 use crate::scenario::{Expectation, Place};
 use crate::text::{at_line, span};
-use crate::trace::excuses::Reason;
+use crate::trace::reasons::UNREADABLE;
 use crate::world::World;
 
 const EQUAL: &str = "C1 replicas that were read are equal";
-const UNREAD: Reason = Reason::delay("a key that only corrupt disks hold waited for a read");
 /// Time limit for convergence after the last fault.
 const HEALING_US: u64 = 30_000_000;
 /// Time limit for values to expire and be purged.
@@ -235,7 +234,7 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
             let holders = places.iter().filter(|place| !held(place).is_empty());
             let faults: Option<Vec<_>> = holders.map(|&place| truth.corruption(place)).collect();
             let cause = faults.and_then(|mut faults| faults.pop()).filter(|_| !were_read);
-            if env.books.excuse(UNREAD, key, cause) {
+            if env.books.excuse(UNREADABLE, key, cause) {
                 continue;
             }
             let text =

@@ -19,7 +19,7 @@ use crate::oracle::GroundTruth;
 use crate::oracle::late_replies::{MAJORITY_IS_LIVE, probe, watch_read};
 use crate::scenario::ordered::{Conditional, Verb};
 use crate::scenario::{Answered, Operation, Place, Request};
-use crate::trace::excuses::Reason;
+use crate::trace::reasons::NO_SOUND_MAJORITY;
 use crate::world::{POLL_US, World};
 
 /// Time allowed for failure detection and reconnection.
@@ -32,7 +32,6 @@ const PROBES: usize = 8;
 
 /// The time within which a rebuilt replica gets its vote back, if the other voters are up.
 const READMISSION_US: u64 = 1_000_000;
-const NO_VOTE: Reason = Reason::delay("a voter stopped before a rebuilt one had its vote back");
 
 /// Heals a majority of the nodes, stops the rest, and requires replies for every key for which
 /// the core has a quorum. In some runs the core is the whole cluster.
@@ -81,7 +80,7 @@ fn excuse_lost_vote(world: &mut World, core: &[Place], key: &Key, stopped_us: u6
     let cause = core.iter().find_map(|&place| loss_of_vote(place));
     let cause =
         cause.filter(|_| voters.is_empty() || !holds_majorities(truth, hosts, &voters, key));
-    world.env.books.excuse(NO_VOTE, key, cause)
+    world.env.books.excuse(NO_SOUND_MAJORITY, key, cause)
 }
 
 /// Sends requests at a level through the nodes of `core`. Each that fails violates `invariant`.

@@ -15,7 +15,8 @@ use peerage_core::shard::{PAGE_BUCKET, UNDO_BUCKET};
 
 use super::converged::await_early_purges;
 use crate::scenario::Place;
-use crate::trace::excuses::{Cause, LOST_WRITE};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::LOST_WRITE;
 use crate::world::World;
 
 const NO_PAGE_LOST: &str = "G1 no page is lost";

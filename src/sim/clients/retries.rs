@@ -24,13 +24,11 @@ use crate::oracle::late_replies::{IS_AVAILABLE, LATE, MAJORITY_IS_LIVE, SITE_IS_
 use crate::oracle::{Claim, Fate, GroundTruth, WriteId};
 use crate::scenario::Request;
 use crate::scenario::hardware::SLOW_DISK_US;
-use crate::trace::excuses::{Cause, LOST_WRITE, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::{LOST_WRITE, SLOW_MAJORITY, UNCERTAIN_ID};
 
-const SLOW_DISKS: Reason = Reason::delay("a request timed out on slow disks, and was sent again");
 /// The invariant that a false outcome violates.
 const TRUE: &str = "O2 OUTCOME is correct";
-const CATCH_UP: Reason = Reason::delay("a read waited for a voter to catch up");
-const FAST_CLOCKS: Reason = Reason::delay("most clocks were ahead when a log dropped request ids");
 
 /// A write that is sent more than once.
 #[derive(Clone, Debug)]
@@ -260,7 +258,7 @@ pub(crate) fn is_behind_fast_clocks(
 ) -> bool {
     let is_dropped = Subcode::ResultsDropped.is_in(&String::from_utf8_lossy(reply));
     let cause = io.truth.history.fast_majority(io.env.now_us);
-    invariant == IS_AVAILABLE && is_dropped && io.env.books.excuse(FAST_CLOCKS, &kind.key(), cause)
+    invariant == IS_AVAILABLE && is_dropped && io.env.books.excuse(UNCERTAIN_ID, &kind.key(), cause)
 }
 
 /// Queues a retry of a checker request that timed out on slow disks or behind a log, if time
@@ -282,7 +280,7 @@ pub(crate) fn retry_if_delayed(
     let mut waits = |key: &Key| {
         watch_read(truth, hosts, key, env.now_us);
         let was_held = truth.retries.was_just_held(key, env.now_us);
-        env.books.excuse(CATCH_UP, key, was_held.then_some(cause))
+        env.books.excuse(SLOW_MAJORITY, key, was_held.then_some(cause))
     };
     if !is_slow && !matches!(kind, Kind::Read { key, .. } if waits(key)) {
         return false;
@@ -298,7 +296,7 @@ pub(crate) fn retry_if_delayed(
         | Kind::FinalRead { .. } => return false,
     };
     let disks = Cause::new("disks of 100 ms", env.now_us..=truth.retries.until_us);
-    env.books.excuse(SLOW_DISKS, &kind.key(), is_slow.then_some(disks));
+    env.books.excuse(SLOW_MAJORITY, &kind.key(), is_slow.then_some(disks));
     truth.retries.requests.push(request);
     true
 }

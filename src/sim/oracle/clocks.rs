@@ -8,12 +8,7 @@ use super::order::Span;
 use crate::machines::Hosts;
 use crate::machines::clock::WallClock;
 use crate::scenario::Place;
-use crate::trace::excuses::{Cause, Reason};
-
-pub(crate) const MISJUDGED_EXPIRY: Reason =
-    Reason::anomaly("a wrong clock expired a value early or late");
-pub(crate) const INVERTED_TIMESTAMPS: Reason =
-    Reason::loss("a wrong clock gave a later write an earlier timestamp");
+use crate::trace::excuses::Cause;
 
 /// After a fast clock is set back, a node's timestamps stay ahead until the time has caught up. If
 /// that would take longer than this, the node resets them.

@@ -14,7 +14,7 @@ use crate::machines::Hosts;
 use crate::machines::process::pending_calls::Statement;
 use crate::scenario::Place;
 use crate::scenario::sites::in_site;
-use crate::trace::excuses::Reason;
+use crate::trace::reasons::{LOST_COPY, LOST_HINT};
 
 /// The number of durable copies that a write's reply reports.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -26,8 +26,6 @@ pub(crate) struct Acks {
 }
 
 const O1: &str = "O1 nothing is sent before it is durable";
-const LOST_COPY: Reason = Reason::anomaly("an acknowledgement counted a write that a disk lost");
-const DESTROYED_HINT: Reason = Reason::anomaly("a fault destroyed a hint before the reply arrived");
 
 /// Checks a claim of a message that is about to leave a node.
 pub(crate) fn check_statement(
@@ -226,9 +224,7 @@ pub(crate) fn check_acknowledged(
         let mut hit = places.clone().filter(|&at| truth.ledger.had_kept_before_fault(at, key, dot));
         hit.find_map(|place| truth.last_damage(place))
     });
-    if is_empty_retry() {
-        truth.history.excuse_empty_retry(id);
-    } else if !truth.history.excuse(DESTROYED_HINT, key, cause) {
+    if !is_empty_retry() && !truth.history.excuse(LOST_HINT, key, cause) {
         let text = format!(
             "write {} was acknowledged (replicas: {home}, fallbacks: {fallback}), but the \
              copies on disk are {copies:?}",
@@ -282,9 +278,7 @@ fn check_acknowledged_in_sites(
         };
         let retries = dots.iter().flat_map(|&it| truth.history.empty_retries(partition, &key, it));
         let copies = retries.map(|retry| count(&[retry])).fold(copies, usize::max);
-        if copies > replicas / 2 {
-            truth.history.excuse_empty_retry(id);
-        } else {
+        if copies <= replicas / 2 {
             let text = format!(
                 "write {} was acknowledged, but is on {copies} of the {replicas} replicas in {}",
                 id.0,
@@ -339,7 +333,7 @@ mod tests {
             truth.damages.note_loss("wipe", 2, 0);
             check_acknowledged(truth, hosts, &key, id, (true, 0), Some(Acks { home: 1, fallback }));
             assert_eq!(truth.history.violations().is_empty(), is_accepted);
-            assert_eq!(truth.history.excuses.iter().any(|it| it.0 == DESTROYED_HINT), is_accepted);
+            assert_eq!(truth.history.excuses.iter().any(|it| it.0 == LOST_HINT), is_accepted);
 
             // The wiped node itself may no longer claim the hint.
             let claim = Statement::Kept(truth.partition(&key), key, hint.dots);

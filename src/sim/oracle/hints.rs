@@ -12,9 +12,7 @@ use super::history::Held;
 use super::{GroundTruth, WriteId};
 use crate::machines::Hosts;
 use crate::scenario::Place;
-use crate::trace::excuses::Reason;
-
-const LOST_DELIVERY: Reason = Reason::anomaly("a hint was deleted after a disk lost its write");
+use crate::trace::reasons::LOST_HINT;
 
 /// The latest contents of each hint, by node and hint key.
 #[derive(Debug, Default)]
@@ -89,7 +87,7 @@ impl Hints {
                 return false;
             }
             let cause = truth.history.loss_among(events);
-            !truth.history.excuse(LOST_DELIVERY, &item.key, cause)
+            !truth.history.excuse(LOST_HINT, &item.key, cause)
         };
         let mut all = members.iter().flat_map(|&member| kept.iter().map(move |&dot| (member, dot)));
         if let Some((member, dot)) = all.find(lacks) {

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use peerage_core::hash::Key;
 
-use super::clocks::{Clocks, MISJUDGED_EXPIRY};
+use super::History;
+use super::clocks::Clocks;
 use super::order::{self, Model, Timing};
-use super::{History, rollbacks};
+use crate::trace::reasons::{COPY_VOTED, MISJUDGED_EXPIRY};
 
 /// A search that fails is slow, so one that only decides whether an excuse is needed ends early.
 const STRICT_STATES_PER_CALL: usize = 50;
@@ -101,7 +102,7 @@ pub(crate) fn check(calls: &[Call], clocks: &Clocks, history: &mut History) -> V
         let mut text = find_disorder(key, &calls, clocks, history)?;
         let copies = keys.iter().filter_map(|key| history.rollbacks.disorder(key, history.now_us));
         if let Some(copy) = copies.max_by_key(|copy| copy.until_us) {
-            history.excuse(rollbacks::LOST, key, Some(copy));
+            history.excuse(COPY_VOTED, key, Some(copy));
             let parts = [before(&calls, copy.from_us), after(&calls, &keys, copy.until_us)];
             text = parts.iter().find_map(|part| {
                 find_disorder(key, &part.iter().collect::<Vec<_>>(), clocks, history)

@@ -24,10 +24,10 @@ use super::catch_up::position;
 use super::majority::{Topology, is_majority_of};
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::SLOW_MAJORITY;
 
 const FREED: &str = "SP7 no lock outlives its owner";
-const HINDERED: Reason = Reason::delay("a lock stayed beside a slow log or a lagging replica");
 const BOUND_US: u64 = 3_000_000;
 const SLOW_LOG_US: u64 = 12_000_000;
 /// The messages in a row of a question to the owner, and of an election and a round in two logs.
@@ -136,7 +136,7 @@ impl LockLifetimes {
                 return truth.violate(FREED, text);
             }
             if now_us > orphan.servable_us + orphan.bound_us {
-                env.books.excuse_keyless(HINDERED, orphan.hindrance);
+                env.books.excuse_keyless(SLOW_MAJORITY, orphan.hindrance);
             }
             self.orphans.insert(holding, orphan);
         }

@@ -15,12 +15,11 @@ use super::{GroundTruth, WriteId};
 use crate::machines::Hosts;
 use crate::scenario::Place;
 use crate::scenario::sites::in_site;
-use crate::trace::excuses::Reason;
+use crate::trace::reasons::HIDDEN_DAMAGE;
 
 const MEET: &str = "Q2 read and write quorums intersect";
 /// The most recent ring epochs that are tried as a coordinator's.
 const EPOCHS: usize = 7;
-const UNREPAIRED: Reason = Reason::anomaly("a read of a damaged replica could have missed a write");
 
 /// What a check allows. Each includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,19 +71,15 @@ fn unexcused_stale_read(
 ) -> Option<(Key, String)> {
     let (key, _) = stale_read(truth, hosts, id, Leniency::None)?;
     let loss = truth.history.loss_of_write(id);
-    if truth.history.excuse(UNREPAIRED, &key, loss) {
+    if truth.history.excuse(HIDDEN_DAMAGE, &key, loss) {
         return None;
     }
     if stale_read(truth, hosts, id, Leniency::Damage).is_none() {
         let cause = (0..hosts.len()).find_map(|place| truth.unrepaired(place));
-        truth.history.excuse(UNREPAIRED, &key, cause);
+        truth.history.excuse(HIDDEN_DAMAGE, &key, cause);
         return None;
     }
-    let stale = stale_read(truth, hosts, id, Leniency::EmptyRetries);
-    if stale.is_none() {
-        truth.history.excuse_empty_retry(id);
-    }
-    stale
+    stale_read(truth, hosts, id, Leniency::EmptyRetries)
 }
 
 /// Describes a quorum read, of all replicas or of one site, that would miss this write.

@@ -15,9 +15,7 @@ use peerage_core::store::{Corruption, DiskError};
 use super::GroundTruth;
 use crate::machines::Hosts;
 use crate::scenario::Place;
-use crate::trace::excuses::Reason;
-
-const UNNOTICED: Reason = Reason::anomaly("recovery lost corrupt records without a report");
+use crate::trace::reasons::HIDDEN_DAMAGE;
 
 /// Checks the result of a process's log replay.
 pub(crate) fn check_replay(
@@ -37,7 +35,7 @@ pub(crate) fn check_replay(
         .held(place)
         .find(|(partition, dot)| clocks.get(partition).is_none_or(|clock| !clock.contains(*dot)));
     if let Some((_, dot)) = missing.copied()
-        && !truth.history.excuses.grant(UNNOTICED, None, cause)
+        && !truth.history.excuses.grant(HIDDEN_DAMAGE, None, cause)
     {
         let text = format!("n{} did not recover {dot}, which was on its disk", place + 1);
         truth.violate("W1 recovery finds all durable data", text);

@@ -28,10 +28,8 @@ use super::GroundTruth;
 use crate::machines::{Env, Host, Hosts};
 use crate::scenario::Place;
 use crate::trace::excuses::{Cause, Reason};
+use crate::trace::reasons::{CLONE_OR_ROLLBACK, COPY_ANSWERED, COPY_VOTED};
 
-pub(super) const LOST: Reason = Reason::loss("an unannounced copy of a disk voted");
-const UNTOLD: Reason = Reason::anomaly("a starting node took its clone for a rollback");
-const STALE: Reason = Reason::anomaly("an unannounced copy of a disk answered");
 /// How long a put may wait for its disk, or a reply be under way.
 const IN_FLIGHT_US: u64 = 1_000_000;
 /// The time after a rebuild in which the content check must repair a fork.
@@ -233,7 +231,7 @@ impl Rollback {
             // Acknowledgements between nodes name no key, and hints have keys of their own.
             let has_counted = self.kind == CopyKind::HiddenClone || is_on_clone;
             return (has_counted && now_us <= after(self.stopped_us, IN_FLIGHT_US))
-                .then_some(STALE);
+                .then_some(COPY_ANSWERED);
         }
         // One dot names two writes.
         let shows_fork = matches!(id, "C3" | "D3" | "L2");
@@ -242,19 +240,19 @@ impl Rollback {
         match id {
             _ if shows_fork && now_us <= after(self.rebuilt_us, REPAIR_US) => {
                 self.forked.insert(partition);
-                Some(LOST)
+                Some(COPY_VOTED)
             }
-            "C3" if self.forked.contains(&partition) => Some(LOST),
+            "C3" if self.forked.contains(&partition) => Some(COPY_VOTED),
             // A read is stale.
-            "B1" | "Q1" | "Q2" | "S1" if self.ended_us.is_none() => Some(STALE),
+            "B1" | "Q1" | "Q2" | "S1" if self.ended_us.is_none() => Some(COPY_ANSWERED),
             // A request has acted on a stale read.
-            "A1" | "D2" | "D5" | "L1" | "O2" | "T2" => is_timely.then_some(LOST),
+            "A1" | "D2" | "D5" | "L1" | "O2" | "T2" => is_timely.then_some(COPY_VOTED),
             // A write is gone, or the history does not know it.
             "B1" | "D1" | "D4" | "Q1" | "Q2" | "S1" | "T1" | "W3" => {
-                (is_timely && self.may_have_lost(key, partition)).then_some(LOST)
+                (is_timely && self.may_have_lost(key, partition)).then_some(COPY_VOTED)
             }
             // A hint was delivered to the clone.
-            "H1" => (is_on_clone && self.ended_us.is_none()).then_some(STALE),
+            "H1" => (is_on_clone && self.ended_us.is_none()).then_some(COPY_ANSWERED),
             _ => None,
         }
     }
@@ -319,7 +317,9 @@ pub(crate) fn check_reports(env: &mut Env, truth: &mut GroundTruth) {
     for rollback in truth.history.rollbacks.each.clone() {
         if rollback.has_witness && rollback.served.as_ref().is_some_and(|it| it.1.contains(&true)) {
             env.books.check("I2");
-            if !rollback.is_reported && !env.books.excuse_keyless(UNTOLD, rollback.met_at_start()) {
+            if !rollback.is_reported
+                && !env.books.excuse_keyless(CLONE_OR_ROLLBACK, rollback.met_at_start())
+            {
                 let text = format!("n{} named no partitions at risk", rollback.owner + 1);
                 truth.violate("I2 a late rollback is reported", text);
             }

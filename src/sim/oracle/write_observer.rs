@@ -13,11 +13,9 @@ use super::hints::Hints;
 use super::{GroundTruth, Mint, WriteId, ordered};
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
-use crate::trace::excuses::Reason;
 use crate::trace::payload::{self, Details, Facts};
+use crate::trace::reasons::HIDDEN_DAMAGE;
 use crate::trace::{EventId, Lane};
-
-const FORGOTTEN_PURGE: Reason = Reason::anomaly("a damaged replica took back an expired value");
 
 /// Identifies a put: node, process incarnation, shard and sequence number.
 pub(crate) type PutId = (Place, u64, u16, Seq);
@@ -225,7 +223,7 @@ fn check_dropped(truth: &mut GroundTruth, hosts: &Hosts, place: Place, record: &
     let back = record.object.dots().find(is_back);
     if let Some(dot) = back {
         let cause = truth.unrepaired(place).or(truth.misread(hosts, place));
-        if truth.history.excuse(FORGOTTEN_PURGE, &record.key, cause) {
+        if truth.history.excuse(HIDDEN_DAMAGE, &record.key, cause) {
             return;
         }
         let text = format!("n{} purged the expired {dot}, but has it again", place + 1);

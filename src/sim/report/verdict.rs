@@ -150,7 +150,8 @@ mod tests {
     use super::*;
     use crate::report::summary::Summary;
     use crate::scenario::Scenario;
-    use crate::trace::excuses::{Cause, LOST_WRITE};
+    use crate::trace::excuses::Cause;
+    use crate::trace::reasons::LOST_WRITE;
 
     #[test]
     fn no_summary_denies_a_loss_beside_a_wrong_answer_or_an_excused_loss() {

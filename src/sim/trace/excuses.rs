@@ -2,7 +2,7 @@
 //!
 //! An oracle first finds a violation, and then looks for its [`Cause`]: an injected fault or a
 //! choice of the scenario, such as a weak level, that concerns the same key at the same time.
-//! Without a cause there is no excuse. Every [`Reason`] has a ceiling in `.ci/floors.py`.
+//! Without a cause there is no excuse. `reasons.rs` lists every [`Reason`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -11,11 +11,7 @@ use peerage_core::hash::Key;
 
 use crate::scenario::Place;
 use crate::scenario::faults::Fault;
-
-pub(crate) const LOST_WRITE: Reason =
-    Reason::loss("a disk lost a write unnoticed, or its only copy");
-pub(crate) const FORGOTTEN_PAST: Reason =
-    Reason::loss("damaged disks forgot what a write had replaced");
+use crate::trace::reasons::{FORGOTTEN_PAST, LOST_WRITE};
 
 /// A kind of excuse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

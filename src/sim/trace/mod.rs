@@ -15,6 +15,7 @@ pub(crate) mod account;
 pub(crate) mod excuses;
 pub(crate) mod journal;
 pub(crate) mod payload;
+pub(crate) mod reasons;
 pub(crate) mod tally;
 
 use std::collections::BTreeSet;

@@ -32,10 +32,10 @@ use crate::oracle::health::Condition;
 use crate::oracle::majority::is_majority_of;
 use crate::scenario::Place;
 use crate::scenario::sites::in_site;
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::{NO_SOUND_MAJORITY, STALLED};
 
 const AVAILABLE: &str = "V2 a healthy majority serves the log";
-const STALLED: Reason = Reason::delay("a sick node stalled with a convergent write in flight");
 /// Time for a failure to be detected, for a request that it caught to time out, and for two more.
 const BOUND_US: u64 = 8_000_000;
 /// The same with two more attempts, on a network that loses messages.
@@ -43,10 +43,6 @@ const LOSSY_BOUND_US: u64 = 12_000_000;
 const FLAWLESS: &str = "V5 one sick replica fails nothing";
 /// Time for a failure to be detected.
 const NOTICE_US: u64 = 3_000_000;
-const UNINFORMED: Reason = Reason::delay("a majority was cut off before a ring change ended");
-const UNRECONCILED: Reason = Reason::delay("a survivor failed before a forced removal ended");
-/// No node relays requests, and one secondary must not unseat a primary that serves the others.
-const NO_PRIMARY: Reason = Reason::delay("a secondary was cut off from a working primary");
 /// Keys that the probers use, enough to reach most partitions.
 const KEYS: u32 = 16;
 
@@ -199,16 +195,15 @@ impl Probe {
     }
 
     /// The cut between the probe's node and a primary that other secondaries still follow.
-    fn cut_from_primary(&self, io: &Io<'_>) -> Option<Cause> {
-        let (health, majority) = (&io.truth.health, self.majority(io)?);
+    /// A secondary needs its own link to the primary, and must not unseat one that serves others.
+    fn is_cut_from_primary(&self, io: &Io<'_>) -> bool {
+        let (health, majority) = (&io.truth.health, self.majority(io).unwrap_or_default());
         let primary_of = |node: &NodeId| {
             let place = io.hosts.places[node];
             let primary = *io.hosts.places.get(&io.hosts[place].process.as_ref()?.primary()?)?;
             health.topology.are_linked(place, primary).then_some(primary)
         };
-        let mut primaries = majority.iter().filter_map(primary_of);
-        let primary = primaries.find(|&it| !health.topology.are_linked(self.via, it))?;
-        Some(Cause::new("partition or clog", health.topology_since_us..=io.env.now_us).at(primary))
+        majority.iter().filter_map(primary_of).any(|it| !health.topology.are_linked(self.via, it))
     }
 
     /// The cut that keeps the majority in a ring change which the others have ended. For all that
@@ -241,16 +236,11 @@ impl Probe {
     }
 
     fn report(&self, io: &mut Io<'_>) {
-        let cause = self.cut_from_primary(io);
-        if io.env.books.excuse(NO_PRIMARY, &self.key, cause) {
-            return;
+        if self.is_cut_from_primary(io) {
+            return io.env.books.judge("V2 a secondary had no link to a working primary");
         }
-        let cause = self.cut_from_newest_layout(io);
-        if io.env.books.excuse(UNINFORMED, &self.key, cause) {
-            return;
-        }
-        let cause = self.missing_survivor(io);
-        if io.env.books.excuse(UNRECONCILED, &self.key, cause) {
+        let cause = self.cut_from_newest_layout(io).or_else(|| self.missing_survivor(io));
+        if io.env.books.excuse(NO_SOUND_MAJORITY, &self.key, cause) {
             return;
         }
         let Self { key, via, last_error, .. } = self;

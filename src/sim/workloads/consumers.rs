@@ -21,8 +21,8 @@ use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Family, SimEvent, SimRng};
-use crate::oracle::clocks::MISJUDGED_EXPIRY;
 use crate::scenario::Place;
+use crate::trace::reasons::MISJUDGED_EXPIRY;
 use crate::world::World;
 
 const INVARIANT: &str = "CF1 a consumer of the feed ends equal to the store";

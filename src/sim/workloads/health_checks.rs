@@ -30,10 +30,10 @@ use crate::clients::resp::{Poll, Words, words};
 use crate::machines::{Family, Process};
 use crate::scenario::Place;
 use crate::scenario::hardware::SLOW_DISK_US;
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::UNDETECTED;
 
 const REPORTED: &str = "HC1 health fails when requests do";
-const HIDDEN: Reason = Reason::delay("health missed a bad link, or a slow or damaged node");
 const QUIET: &str = "HC2 a healthy cluster raises no alarm";
 /// Time for a request and two probes of its log to time out, also between distant sites.
 const NOTICE_US: u64 = 10_000_000;
@@ -174,7 +174,7 @@ impl Probe {
             return true;
         }
         let cause = hidden_fault(io, since_us).filter(|_| !is_paused);
-        if !io.env.books.excuse_keyless(HIDDEN, cause) {
+        if !io.env.books.excuse_keyless(UNDETECTED, cause) {
             let (node, summary) = (self.via + 1, &health.summary);
             io.truth
                 .violate(REPORTED, format!("n{node} keeps replying {error}; it says: {summary}"));

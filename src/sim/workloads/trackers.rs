@@ -20,13 +20,10 @@ use crate::clients::io::Io;
 use crate::clients::resp::replies::{self, Reply};
 use crate::clients::resp::{Poll, words};
 use crate::machines::Family;
-use crate::oracle::clocks::MISJUDGED_EXPIRY;
 use crate::scenario::Place;
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::reasons::MISJUDGED_EXPIRY;
 
 const INVALIDATED: &str = "U4 a stale cache is invalidated";
-const WENT_BACK: Reason =
-    Reason::anomaly("a cache had the newest value, and a later read missed it");
 const PREFIX: &str = "log:tracked";
 /// A client sends one read in a tick, so these take at least five seconds.
 const REPLIES_MAX: u64 = 50;
@@ -98,15 +95,15 @@ impl Tracker {
         }
         for (key, _) in self.stale.extract_if(.., |_, since| *since + REPLIES_MAX < self.replies) {
             let (name, now_us) = (Key::plain(format!("{PREFIX}{key}")), io.env.now_us);
-            let cause = stored.get(&key).and_then(|(since_us, newest)| {
+            let is_allowed = stored.get(&key).is_some_and(|(since_us, newest)| {
                 if has_ttl(key) {
-                    return io.truth.clocks.wrong_during(*since_us..=now_us);
+                    let cause = io.truth.clocks.wrong_during(*since_us..=now_us);
+                    return io.env.books.excuse(MISJUDGED_EXPIRY, &name, cause);
                 }
-                (*newest == self.cached[&key])
-                    .then(|| Cause::new("level quorum", *since_us..=now_us))
+                // At `quorum`, a read may go back behind a write that the cache has already seen.
+                *newest == self.cached[&key]
             });
-            let reason = if has_ttl(key) { MISJUDGED_EXPIRY } else { WENT_BACK };
-            if !io.env.books.excuse(reason, &name, cause) {
+            if !is_allowed {
                 let mode = if self.is_broadcast { "its prefix" } else { "it" };
                 let value = &self.cached[&key];
                 let text = format!("{PREFIX}{key} stays {value:?} for a client that tracks {mode}");

@@ -3,8 +3,9 @@
 use peerage_core::hash::Key;
 
 use crate::machines::Env;
-use crate::oracle::clocks::{Clocks, MISJUDGED_EXPIRY};
+use crate::oracle::clocks::Clocks;
 use crate::oracle::order::{self, Model, STATES_MAX};
+use crate::trace::reasons::MISJUDGED_EXPIRY;
 
 /// Describes the calls that have no order even by the real clocks. If they have one only by wrong
 /// clocks, `key` is excused. `model` gives the model for some clocks.

@@ -8,7 +8,7 @@ use peerage_core::causality::Dot;
 use peerage_core::hash::Key;
 
 use super::{Event, History, Minted, WriteId};
-use crate::trace::excuses::LOST_WRITE;
+use crate::trace::reasons::LOST_WRITE;
 
 /// Why a write of the log has left no value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

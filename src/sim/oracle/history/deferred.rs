@@ -14,7 +14,8 @@ use peerage_core::hash::{Key, PartitionId};
 use super::dots::Dots;
 use super::{Claim, Fate, History, Mint, Seen, WriteId};
 use crate::scenario::Place;
-use crate::trace::excuses::{Cause, LOST_WRITE};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::LOST_WRITE;
 
 /// What is known of a write that a node has put as deferred.
 #[derive(Clone, Debug, Default)]

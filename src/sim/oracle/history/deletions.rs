@@ -15,10 +15,10 @@ use peerage_core::hash::{Key, PartitionId};
 
 use super::dots::Dots;
 use super::{Claim, Facts, History, Read, Write};
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::MARKER_LIMIT;
 
 const GONE: &str = "T2 deleted values stay deleted";
-const CROWDED: Reason = Reason::loss("a deleted value returned at the limit on retry markers");
 
 impl History {
     /// Checks a quorum read for deleted values.
@@ -56,7 +56,7 @@ impl History {
         });
         let crowding = weakness
             .filter(|_| facts.was_crowded && tries.len() > 1)
-            .map(|name| (CROWDED, Cause::new(name, written_us..=self.now_us)));
+            .map(|name| (MARKER_LIMIT, Cause::new(name, written_us..=self.now_us)));
         if let Some((reason, cause)) = loss.or(crowding) {
             self.excuse(reason, key, Some(cause));
         } else {

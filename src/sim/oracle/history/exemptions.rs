@@ -4,23 +4,12 @@ use peerage_core::hash::Key;
 
 use super::{History, WriteId};
 use crate::trace::excuses::{Cause, Reason};
-
-pub(super) const FORFEIT: Reason = Reason::loss("a forged context removed a value");
-const EMPTY_RETRY: Reason = Reason::anomaly("the copies of an empty retry counted for its write");
-const BOTH_PATHS: Reason = Reason::anomaly("a weak batch was a transaction, and its retry plain");
+use crate::trace::reasons::WEAK_RETRY;
 
 impl History {
     /// Excuses a violation of `key` if there is a cause, and returns whether there is.
     pub(crate) fn excuse(&mut self, reason: Reason, key: &Key, cause: Option<Cause>) -> bool {
         self.excuses.grant(reason, Some(key), cause)
-    }
-
-    /// Counts a write that has passed O1 or Q2 only by the event of an empty retry.
-    pub(crate) fn excuse_empty_retry(&mut self, id: WriteId) {
-        if let Some(write) = self.writes.get(&id) {
-            let cause = Cause::new("a retry", write.began_us..=self.now_us);
-            self.excuses.grant(EMPTY_RETRY, Some(&write.key), Some(cause));
-        }
     }
 
     /// Excuses a write of a batch at a weak level that both the log and a plain leader have stored.
@@ -30,6 +19,6 @@ impl History {
         let has_dot = |is_log| self.dots_of(id).any(|dot| dot.actor.is_log() == is_log);
         let cause = (write.is_weak && has_dot(true) && has_dot(false))
             .then(|| Cause::new("a retry at a weak level", write.began_us..=self.now_us));
-        self.excuses.grant(BOTH_PATHS, Some(&write.key), cause)
+        self.excuses.grant(WEAK_RETRY, Some(&write.key), cause)
     }
 }

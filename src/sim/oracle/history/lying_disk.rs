@@ -7,7 +7,8 @@ use peerage_core::hash::{Key, PartitionId};
 use super::dots::Dots;
 use super::{Event, History, Minted, WriteId};
 use crate::scenario::Place;
-use crate::trace::excuses::{Cause, FORGOTTEN_PAST, LOST_WRITE, Reason};
+use crate::trace::excuses::{Cause, Reason};
+use crate::trace::reasons::{FORGOTTEN_PAST, LOST_WRITE};
 
 impl History {
     /// Records that a fault has taken these events from a node's disk.

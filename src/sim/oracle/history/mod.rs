@@ -37,12 +37,12 @@ use peerage_core::hash::{Key, PartitionId};
 use crate::scenario::Place;
 use crate::scenario::sites::SITES_MAX;
 use crate::trace::excuses::{Cause, Excuses};
+use crate::trace::reasons::FORGED_CONTEXT;
 pub(crate) use batches::Hidden;
 use causal_past::join_shown;
 use deferred::Deferred;
 pub(crate) use deferred::Held;
 use dots::Dots;
-use exemptions::FORFEIT;
 pub(crate) use reach::{Reach, Read};
 pub(crate) use scans::Scan;
 pub(crate) use sessions::Witnessed;
@@ -352,7 +352,7 @@ impl History {
                     self.on_unseen_dropped(&mint, unseen);
                 } else if has_unseen(at_most) {
                     let cause = Cause::new("a forged context", write.began_us..=self.now_us);
-                    self.excuse(FORFEIT, key, Some(cause));
+                    self.excuse(FORGED_CONTEXT, key, Some(cause));
                 }
             }
         }
@@ -657,7 +657,7 @@ impl History {
                 let dots = write.map_or_else(|| [dot].into(), |write| write.dots.clone());
                 if dots.iter().any(|&copy| self.is_forfeit(partition, facts, copy)) {
                     let cause = Cause::new("a forged context", event.at_us..=self.now_us);
-                    excused.push((FORFEIT, cause));
+                    excused.push((FORGED_CONTEXT, cause));
                     continue;
                 }
                 let text =

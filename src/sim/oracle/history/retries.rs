@@ -11,12 +11,10 @@ use peerage_core::hash::{Key, PartitionId};
 
 use super::{History, Mint, WriteId};
 use crate::machines::clock::UNIX_MS_START;
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::{SLOW_CLOCK, WEAK_RETRY};
 
 const ONCE: &str = "A1 a leader applies a request once";
-const SLOW_CLOCK: Reason = Reason::anomaly("a slow clock hid the age of a forgotten request id");
-const LATE_HANDOVER: Reason =
-    Reason::anomaly("a deferred write was handed over after its request id was forgotten");
 /// A node whose clock is this many milliseconds behind takes the ids of clients for misdated.
 const SLOW_MS: u64 = 1_000;
 
@@ -50,7 +48,7 @@ impl History {
         let deferral = mint.write.filter(|id| self.deferrals.contains_key(id));
         let deferral = deferral.map(|_| Cause::new("a write at available", at_us..=self.now_us));
         (has_passed || is_small)
-            && (self.excuse(LATE_HANDOVER, mint.key, deferral)
+            && (self.excuse(WEAK_RETRY, mint.key, deferral)
                 || self.excuse(SLOW_CLOCK, mint.key, clock))
     }
 

@@ -8,7 +8,8 @@ use peerage_core::hash::{Key, PartitionId};
 
 use super::dots::Dots;
 use super::{History, WriteId};
-use crate::trace::excuses::{Cause, FORGOTTEN_PAST};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::FORGOTTEN_PAST;
 
 const S1: &str = "S1 session reads are monotonic";
 

@@ -4,7 +4,7 @@ use peerage_core::causality::{Actor, Object};
 use peerage_core::time::Hlc;
 
 use super::*;
-use crate::trace::excuses::LOST_WRITE;
+use crate::trace::reasons::LOST_WRITE;
 
 const HOME: PartitionId = PartitionId(0);
 

@@ -30,11 +30,11 @@ use super::write_observer::PutId;
 use super::{GroundTruth, History, WriteId};
 use crate::scenario::keyspace::{VOTED_PREFIX, bucket_of};
 use crate::scenario::{Place, Request};
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::HIDDEN_DAMAGE;
 pub(crate) use provisional::{void_forced_out_writes, void_lost_writes};
 
 pub(crate) const L1: &str = "L1 operations through the log are linearizable";
-const DAMAGED_VOTER: Reason = Reason::anomaly("a damaged replica voted behind a gap in its log");
 
 /// The write that each value belongs to.
 type Values = BTreeMap<(Key, Bytes), WriteId>;
@@ -267,7 +267,7 @@ pub(super) fn check_vote(truth: &mut GroundTruth, put: PutId) {
         && !excuse_lost_copy(truth, None, event)
     {
         let cause = truth.unrepaired(place);
-        if truth.history.excuses.grant(DAMAGED_VOTER, None, cause) {
+        if truth.history.excuses.grant(HIDDEN_DAMAGE, None, cause) {
             return;
         }
         let text = format!("n{} accepted the slot after {}, which it lacks", place + 1, event.1);

@@ -14,10 +14,7 @@ use crate::machines::Hosts;
 use crate::oracle::GroundTruth;
 use crate::oracle::write_observer::PutId;
 use crate::scenario::Place;
-use crate::trace::excuses::Reason;
-
-const OUTVOTED: Reason =
-    Reason::anomaly("a survivor kept a vote that a lost majority had replaced");
+use crate::trace::reasons::OUTVOTED;
 
 /// Forgets the other meaning of a dot for which a node voted before a forced removal, if only
 /// removed nodes have stored that.

@@ -20,8 +20,7 @@ use crate::clients::io::Io;
 use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Poll, words};
 use crate::machines::{Family, SimRng};
-use crate::oracle::clocks::INVERTED_TIMESTAMPS;
-use crate::trace::excuses::LOST_WRITE;
+use crate::trace::reasons::{INVERTED_TIMESTAMPS, LOST_WRITE};
 use crate::world::World;
 use oracle::History;
 

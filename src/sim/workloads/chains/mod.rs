@@ -22,11 +22,11 @@ use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Poll, words};
 use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Family, SimRng};
-use crate::trace::excuses::{Cause, LOST_WRITE, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::{LOST_WRITE, MARKER_LIMIT};
 use crate::world::World;
 use oracle::History;
 
-const CROWDED: Reason = Reason::anomaly("a replaced value returned at the limit on retry markers");
 const BUCKET: &str = "chains";
 const KEY: &str = "log:chained";
 /// The time that nodes get to find each other after a fault.
@@ -211,7 +211,7 @@ pub(crate) fn check_final_state(world: &mut World) {
         let crowding = history.follows_unmarked_retry(value);
         let cause = crowding.then(|| Cause::new("a retry below quorum", 0..=world.env.now_us));
         if !truth.excuse(LOST_WRITE, &key, truth.loss_among(history.events_of(value)))
-            && !truth.excuse(CROWDED, &key, cause)
+            && !truth.excuse(MARKER_LIMIT, &key, cause)
         {
             return truth.violate(oracle::INVARIANT, &key, text);
         }

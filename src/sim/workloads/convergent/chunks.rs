@@ -10,7 +10,7 @@ use peerage_core::hash::Key;
 
 use super::Mergers;
 use crate::scenario::Place;
-use crate::trace::excuses::LOST_WRITE;
+use crate::trace::reasons::LOST_WRITE;
 use crate::world::World;
 
 const SWEPT: &str = "X4 chunks and their heads agree";

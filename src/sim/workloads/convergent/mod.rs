@@ -28,13 +28,13 @@ use crate::clients::resp::{Poll, Words, words};
 use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Family, SimRng};
 use crate::scenario::Place;
-use crate::trace::excuses::{Cause, LOST_WRITE, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::{FORGOTTEN_TOTAL, LOST_WRITE};
 use crate::world::World;
 use oracle::{Call, Fate, History, Scope};
 use workload::{Action, Subject, Workload};
 
 pub(super) const BUCKET: &str = "merging";
-const FORGOTTEN_TOTAL: Reason = Reason::loss("a field had forgotten its total at a delete");
 /// Attempts of a write that has a request id.
 const ATTEMPTS: u8 = 4;
 

@@ -17,11 +17,9 @@ use super::cut::{Case, PAUSE_US, POLL_US, receive};
 use crate::clients::resp::replies::Reply;
 use crate::scenario::Place;
 use crate::scenario::keyspace::VOTED_PREFIX;
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::LONE_DELETE;
 use crate::world::World;
-
-const UNHEARD: Reason =
-    Reason::loss("a delete at one ran on a node that no message of the open round had reached");
 
 /// The setup, the write that stays open, the removal, and the check with its reply.
 const CASES: [&str; 5] = [
@@ -83,7 +81,11 @@ pub(super) fn check(
     if is_open && is_removed && may_miss {
         let is_back = |reply| reply != Reply::Text(case.part(4).to_owned());
         let is_back = case.run(world, (far, "all"), 3).is_some_and(is_back);
-        world.env.books.excuse(UNHEARD, &Key::plain(case.key.clone()), is_back.then_some(cause));
+        world.env.books.excuse(
+            LONE_DELETE,
+            &Key::plain(case.key.clone()),
+            is_back.then_some(cause),
+        );
     } else if is_open && is_removed {
         case.check(world, (far, "all"));
     }

@@ -24,7 +24,7 @@ use crate::clients::resp::{Poll, words};
 use crate::machines::{Family, SimRng};
 use crate::oracle::ledger::Event;
 use crate::scenario::keyspace::MIXED;
-use crate::trace::excuses::LOST_WRITE;
+use crate::trace::reasons::LOST_WRITE;
 use crate::world::World;
 use model::{Subject, flatten};
 pub(crate) use opening::open;

@@ -20,10 +20,10 @@ use rand::seq::SliceRandom as _;
 use super::registers::{KEYS, Registers};
 use crate::machines::disk::SECTOR_BYTES;
 use crate::scenario::Place;
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::UNNAMED_LOSS;
 use crate::world::World;
 
-const UNNAMED: Reason = Reason::loss("every copy was corrupt, and a node reported unknown losses");
 /// Time for a layout to be decided, or for an idle log to prove its last group durable.
 const REST_US: u64 = 600_000;
 
@@ -80,7 +80,7 @@ fn check_reads(
                 && replicas.iter().any(|&it| world.hosts[it].lost_unnamed);
             let cause = (found < register.value && is_reported)
                 .then(|| Cause::new("corruption", struck_us..=world.env.now_us).at(replicas[0]));
-            if !world.env.books.excuse(UNNAMED, &register.key(), cause) {
+            if !world.env.books.excuse(UNNAMED_LOSS, &register.key(), cause) {
                 return Err(register.mismatch(found));
             }
         }

@@ -13,10 +13,9 @@ use super::registers::{KEYS, PATIENCE_US, Register, Registers};
 use super::{DISK_US_MAX, start_all};
 use crate::scenario::Place;
 use crate::scenario::faults::{Fault, Unsynced};
-use crate::trace::excuses::Reason;
+use crate::trace::reasons::UNSYNCED;
 use crate::world::World;
 
-const UNSYNCED: Reason = Reason::loss("a majority lost power before a lax durability had synced");
 const ROUNDS: usize = 3;
 /// The interval, and time for the disk operations that its fsync may wait for.
 const SYNCED_US: u64 = SYNC_INTERVAL_MS * 1_000 + 10 * DISK_US_MAX;

@@ -19,14 +19,12 @@ use peerage_core::limits::{SPANNING_TIMEOUT_MS, START_WAIT_MS_MAX, WRITE_TIMEOUT
 
 use crate::clients::io::Io;
 use crate::machines::clock::UNIX_MS_START;
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::{SLOW_MAJORITY, UNCERTAIN_ID};
 use crate::workloads::spanning::heartbeats::SITE_LATENCY_US_MAX;
 
 const NO_UNKNOWN: &str = "OL1 load alone causes no unknown outcome";
 const NO_STARVATION: &str = "OL2 an overloaded cluster keeps answering";
-const REPEATED: Reason = Reason::delay("a client repeated a write whose reply was not kept");
-const FORGOTTEN: Reason = Reason::delay("a waiting write outlasted a tiny table of request ids");
-const LOCKED: Reason = Reason::delay("a write timed out behind a transaction of distant sites");
 /// What the error of such a write says.
 const LOCKED_DETAIL: &str = "a transaction that may use the same key did not finish in time";
 /// The time that nodes get to find each other after a fault.
@@ -46,9 +44,8 @@ pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
     let is_unknown =
         |line: &&str| line.starts_with("-UNKNOWN") || line.contains(r#""code":"outcome_unknown""#);
     for line in text.lines().filter(is_unknown) {
-        let is_repeat = Subcode::ResultForgotten.is_in(line);
-        let cause = is_repeat.then(|| Cause::new("a retry", started_us..=io.env.now_us));
-        if io.env.books.excuse_keyless(REPEATED, cause) {
+        // This error says that the write was applied, and only its first reply is unknown.
+        if Subcode::ResultForgotten.is_in(line) {
             continue;
         }
         let tiny = [Bound::RequestIds, Bound::RequestIdMs]
@@ -56,13 +53,13 @@ pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
             .find(|bound| bound.get() < bound.real() && Subcode::IdTooOld.is_in(line));
         let tiny = tiny.or_else(|| outlived_bound(line, io.env.now_us));
         let cause = tiny.map(|bound| Cause::new(bound.name(), started_us..=io.env.now_us));
-        if io.env.books.excuse_keyless(FORGOTTEN, cause) {
+        if io.env.books.excuse_keyless(UNCERTAIN_ID, cause) {
             continue;
         }
         let is_far = io.env.options.sites().latency_max_us() > SITE_LATENCY_US_MAX;
         let cause = (is_far && line.contains(LOCKED_DETAIL))
             .then(|| Cause::new("the distance between sites", started_us..=io.env.now_us));
-        if io.env.books.excuse_keyless(LOCKED, cause) {
+        if io.env.books.excuse_keyless(SLOW_MAJORITY, cause) {
             continue;
         }
         io.truth.sample_health(io.env, io.hosts);

@@ -27,7 +27,7 @@ use crate::clients::pace;
 use crate::clients::resp::replies::{self, Reply};
 use crate::machines::{Env, Family, SimEvent, SimRng};
 use crate::oracle::GroundTruth;
-use crate::oracle::clocks::{INVERTED_TIMESTAMPS, MISJUDGED_EXPIRY};
+use crate::trace::reasons::{INVERTED_TIMESTAMPS, MISJUDGED_EXPIRY};
 use commands::{BRIEF_TTL_MS, Command, INCREMENT, Keys, SetOption};
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";

@@ -25,18 +25,15 @@ use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Words, words};
 use crate::machines::process::rounds::Contact;
 use crate::machines::{Family, SimEvent};
-use crate::oracle::clocks::INVERTED_TIMESTAMPS;
 use crate::oracle::ledger::Event;
 use crate::scenario::Place;
 use crate::scenario::keyspace::WEAK_PREFIX;
-use crate::trace::excuses::{Cause, LOST_WRITE, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::{INVERTED_TIMESTAMPS, LONE_DELETE, LOST_WRITE};
 use crate::workloads::final_reads::finish_reads;
 use crate::world::World;
 
 const NOT_UNDONE: &str = "SP3 a transaction undoes no write at one";
-const UNHEARD: Reason = Reason::loss("during a fault, a delete at one missed a transaction");
-const UNAWARE: Reason =
-    Reason::loss("a delete at one and a transaction ran before either heard of the other");
 pub(crate) const CONNECTIONS: usize = 2;
 /// Ends the name of the transaction's first key.
 const HOME: &str = ":home";
@@ -215,9 +212,9 @@ impl Trial {
         let skew_ms = 2 * truth.clocks.wall_error_us(period_us.clone()) / 1_000;
         let is_outdated = !self.deletes && self.has_siblings && skew_ms > Bound::BackdatingMs.get();
         let clock = truth.clocks.wall_wrong_during(period_us).filter(|_| is_outdated);
-        env.books.excuse(UNAWARE, key, is_unaware.then_some(cause))
+        let is_missed = is_unaware || self.deletes && !was_calm;
+        env.books.excuse(LONE_DELETE, key, is_missed.then_some(cause))
             || env.books.excuse(INVERTED_TIMESTAMPS, key, clock)
-            || env.books.excuse(UNHEARD, key, (self.deletes && !was_calm).then_some(cause))
             || env.books.excuse(
                 LOST_WRITE,
                 key,
@@ -268,9 +265,9 @@ pub(super) fn check_final_state(world: &mut World) {
 
 #[cfg(test)]
 mod tests {
-    use super::UNAWARE;
     use crate::run::run;
     use crate::scenario::Scenario;
+    use crate::trace::reasons::LONE_DELETE;
 
     /// Two replicas decide a round long before the third hears of it. Most seeds have such a trial.
     #[test]
@@ -283,7 +280,7 @@ mod tests {
             let scenario = Scenario::from_toml(&format!("seed = {seed}\n{text}")).unwrap();
             let outcome = run(scenario, false);
             assert_eq!(outcome.violations, []);
-            outcome.account.exemptions.contains_key(UNAWARE.text)
+            outcome.account.exemptions.contains_key(LONE_DELETE.text)
         }));
     }
 }

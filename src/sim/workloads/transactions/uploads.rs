@@ -21,7 +21,7 @@ use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::machines::Family;
 use crate::machines::clock::UNIX_MS_START;
-use crate::oracle::clocks::MISJUDGED_EXPIRY;
+use crate::trace::reasons::MISJUDGED_EXPIRY;
 use crate::world::{POLL_US, World};
 
 const WHOLE: &str = "M7 a read in parts shows one whole upload";

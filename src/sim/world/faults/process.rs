@@ -22,10 +22,9 @@ use crate::oracle::GroundTruth;
 use crate::oracle::rollbacks::CopyKind;
 use crate::scenario::faults::{DiskFault, Fault, NodeFault};
 use crate::scenario::{Action, Place, Step};
-use crate::trace::excuses::{Cause, Reason};
+use crate::trace::excuses::Cause;
+use crate::trace::reasons::UNREADABLE;
 use crate::world::World;
-
-const TORN_AFTER_LOSS: Reason = Reason::delay("a torn promise followed a lost write");
 
 impl World {
     /// Returns whether the fault has taken effect.
@@ -192,7 +191,7 @@ impl World {
         let is_astray = |cause: &Cause| ["lost_write", "misdirected_write"].contains(&cause.name);
         let cause = self.truth.corruption(place).filter(is_astray);
         why.starts_with(CORRUPT_PROMISES)
-            && self.env.books.excuse_keyless(TORN_AFTER_LOSS, cause)
+            && self.env.books.excuse_keyless(UNREADABLE, cause)
             && self.replace_disk(place, SimDisk::default())
     }
 
