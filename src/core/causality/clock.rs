@@ -297,7 +297,7 @@ impl PartitionClock {
     }
 
     /// This clock's entries for retired actors.
-    pub(crate) fn retirements(&self) -> impl Iterator<Item = Dot> {
+    pub fn retirements(&self) -> impl Iterator<Item = Dot> {
         self.entries().filter(|entry| entry.is_retirement())
     }
 
@@ -305,6 +305,17 @@ impl PartitionClock {
     pub(crate) fn has_events_of(&self, retirement: Dot) -> bool {
         self.is_retired(retirement.actor)
             || self.until(retirement.actor).events() >= retirement.covered_events()
+    }
+
+    /// Whether `other` may know an event that a retirement here covers, although no replica had it.
+    /// Its leader may have shown it to a client, and then have been lost with its only copy.
+    pub(crate) fn hides_lost_event_of(&self, other: &Self) -> bool {
+        self.retirements().any(|retirement| {
+            let covered = other.0.iter().filter(|(actor, _)| retirement.retires(*actor));
+            let highest = covered.map(|(actor, reach)| Dot { actor: *actor, seq: reach.highest() });
+            let events = highest.map(Dot::covered_events).fold(0, u64::saturating_add);
+            events > retirement.covered_events()
+        })
     }
 
     /// Replaces the actors that `retirement` covers.

@@ -57,6 +57,21 @@ mod tests {
     }
 
     #[test]
+    fn a_retirement_does_not_pass_for_events_that_no_replica_had() {
+        let actor = Actor::new(NodeTag(1), 7);
+        let of =
+            |seqs: &[u64]| clock_of(&Vec::from_iter(seqs.iter().map(|&seq| Dot { actor, seq })));
+        let mut replica = of(&[1, 2, 3]);
+        replica.retire(replica.retirement_of(NodeTag(1)).unwrap());
+        for known in [of(&[]), of(&[1, 3]), of(&[1, 2, 3]), replica.without_departed_counts()] {
+            assert!(!replica.hides_lost_event_of(&known), "{known:?}");
+        }
+        for lost in [of(&[1, 2, 3, 4]), of(&[1, 4])] {
+            assert!(replica.includes(&lost) && replica.hides_lost_event_of(&lost), "{lost:?}");
+        }
+    }
+
+    #[test]
     fn a_clock_with_retired_actors_compares_like_its_set_of_events() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let (mut all, mut clock) = (Vec::new(), PartitionClock::new());

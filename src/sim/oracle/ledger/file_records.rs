@@ -56,7 +56,7 @@ impl SegmentFile {
     pub(super) fn read_on(
         &mut self,
         stable: &[u8],
-        (clocks, kept, payloads): (&mut Clocks, &mut Kept, &mut Payloads),
+        (kept, payloads): (&mut Kept, &mut Payloads),
         next: Option<u64>,
     ) -> Vec<(Event, bool)> {
         let place = |offset| usize::try_from(offset).expect("a simulated file fits memory");
@@ -96,9 +96,6 @@ impl SegmentFile {
                 let has_value = |dot| put.object.dots().any(|own| own == dot);
                 events.extend(put.dots.iter().map(|&dot| ((put.partition, dot), has_value(dot))));
                 note_hint(kept, put);
-            }
-            if let InspectedKind::Clock(partition, clock) = &record.contents {
-                clocks.entry(*partition).or_default().join(clock);
             }
             self.end = record.offset + record.length;
             self.records.push(record);

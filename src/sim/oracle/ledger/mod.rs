@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use peerage_core::api::Cause;
-use peerage_core::causality::{Actor, Dot, NodeId, VersionVector};
+use peerage_core::causality::{Actor, Dot, NodeId, PartitionClock, VersionVector};
 use peerage_core::hash::{Key, PartitionId, Token};
 #[cfg(test)]
 use peerage_core::shard::message::ReplicaItem;
@@ -46,6 +46,8 @@ pub(crate) struct Ledger {
     covered: BTreeMap<(Place, Key), VersionVector>,
     /// Clocks that a disk has held; replicas adopt clocks from each other.
     clocks: BTreeMap<Place, Clocks>,
+    /// For each retirement entry, the disks that have stored it, each with its clock until then.
+    before_retirement: BTreeMap<(PartitionId, Actor), BTreeMap<Place, PartitionClock>>,
     /// Events that processes put and that their disks do not hold yet.
     in_memory: BTreeMap<Place, BTreeMap<Event, Key>>,
     /// Expired events whose removal is durable on a node.
@@ -60,6 +62,11 @@ pub(crate) struct Ledger {
     corrupted_values: BTreeMap<Place, BTreeSet<Key>>,
     /// The highest dot that each process has put of an actor of its own.
     minted: BTreeMap<(u64, PartitionId, Actor), u64>,
+}
+
+/// The last actor of each retirement entry.
+fn retired_actors(clock: &PartitionClock) -> impl Iterator<Item = Actor> {
+    clock.retirements().map(|entry| entry.actor)
 }
 
 impl Ledger {
@@ -133,7 +140,18 @@ impl Ledger {
     pub(crate) fn has_held(&self, place: Place, event: Event) -> bool {
         let clock = self.clocks.get(&place).and_then(|clocks| clocks.get(&event.0));
         self.held.get(&place).is_some_and(|held| held.contains(&event))
-            || clock.is_some_and(|clock| clock.contains(event.1))
+            || clock.is_some_and(|clock| clock.contains(event.1) && !self.is_gap(clock, event))
+    }
+
+    /// Whether a clock covers an event only by a retirement, and no disk that stored the retirement
+    /// had that event. A retirement also covers the events that were lost with their leader.
+    fn is_gap(&self, clock: &PartitionClock, event @ (partition, dot): Event) -> bool {
+        let covers = |last: &Actor| last.tag() == dot.actor.tag() && dot.actor <= *last;
+        let Some(last) = retired_actors(clock).find(covers) else { return false };
+        let mut disks = self.before_retirement.get(&(partition, last)).into_iter().flatten();
+        !disks.any(|(&place, before)| {
+            before.contains(dot) || self.held.get(&place).is_some_and(|held| held.contains(&event))
+        })
     }
 
     /// Whether a node's disk has ever held an event of a key as a hint.
@@ -236,10 +254,18 @@ impl Ledger {
         let known = segment_file.records.len();
         let events = segment_file.read_on(
             stable,
-            (clocks, self.kept.entry(place).or_default(), &mut self.payloads),
+            (self.kept.entry(place).or_default(), &mut self.payloads),
             next,
         );
         for found in &segment_file.records[known..] {
+            if let InspectedKind::Clock(partition, clock) = &found.contents {
+                let before = clocks.entry(*partition).or_default();
+                for actor in retired_actors(clock) {
+                    let disks = self.before_retirement.entry((*partition, actor)).or_default();
+                    disks.entry(place).or_insert_with(|| before.clone());
+                }
+                before.join(clock);
+            }
             if let InspectedKind::Key(record) = &found.contents
                 && !record.object.ctx.is_empty()
             {
@@ -411,6 +437,12 @@ impl Ledger {
 
     /// Records that a node's disk was replaced, so the old disk's contents no longer count.
     pub(crate) fn replace(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
+        // What the old disk has held still stands behind the retirements that it has stored.
+        for ((partition, _), disks) in &mut self.before_retirement {
+            let Some(before) = disks.get_mut(&place) else { continue };
+            let held = self.held.get(&place).into_iter().flatten();
+            held.filter(|event| event.0 == *partition).for_each(|event| before.add(event.1));
+        }
         self.clocks.remove(&place);
         self.corrupted.remove(&place);
         self.dropped.remove(&place);

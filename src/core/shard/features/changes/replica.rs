@@ -381,7 +381,7 @@ impl Served {
                 Position { reported: clock.clone(), seen: None, bookmark, scan }
             }
         };
-        if !clock.includes(position.required()) {
+        if !clock.includes(position.required()) || clock.hides_lost_event_of(position.required()) {
             sometimes!("a replica was behind a cursor of the change feed");
             return Err(Refusal::Behind);
         }
