@@ -65,8 +65,12 @@ fn listed(client: &mut Client, list: &str, level: &str) -> Result<Vec<Transactio
 
 impl fmt::Display for Transaction {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let partitions: Vec<_> = self.partitions.iter().map(u16::to_string).collect();
-        write!(out, "the transaction {} (partitions {}", self.id, partitions.join(", "))?;
+        const NAMED_MAX: usize = 10;
+        let named: Vec<_> = self.partitions.iter().take(NAMED_MAX).map(u16::to_string).collect();
+        write!(out, "the transaction {} (partitions {}", self.id, named.join(", "))?;
+        if self.partitions.len() > NAMED_MAX {
+            write!(out, " and {} more", self.partitions.len() - NAMED_MAX)?;
+        }
         if !self.keys.is_empty() {
             let keys: Vec<_> = self.keys.iter().map(|key| printable_text(key)).collect();
             write!(out, "; not written: {}", keys.join(", "))?;

@@ -322,9 +322,11 @@ impl Findings {
             "anti-entropy repairs them once the nodes can reach each other, and `peerage status` \
              shows unreachable nodes"
         } else {
-            "anti-entropy may not repair a replica that has diverged: if it stays so, empty that \
-             node's data directory and start it with --replace. If `peerage status` reports a late \
-             rollback, wait instead: that replica may be the right one, and a repair follows"
+            "a replica with corrupt records also looks diverged until it has repaired them, so run \
+             this again, and check its disk if peerage_storage_corrupt_records_total has grown. If \
+             it stays so, empty that node's data directory and start it with --replace. If \
+             `peerage status` reports a late rollback, wait instead: that replica may be the right \
+             one, and a repair follows"
         };
         let mut replicas = self.different.iter().flat_map(|different| &different.replicas);
         let is_unanswered = replicas.any(|(_, state, _)| state == "no_answer");

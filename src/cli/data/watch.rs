@@ -106,6 +106,9 @@ impl Watch {
                 Ok(answer) => answer,
                 Err(error) => {
                     let failure = failure(&error, Kind::Read);
+                    if let (Some(file), Some("bad_cursor")) = (&self.cursor_file, error.code()) {
+                        return Err(Failure::Usage(format!("{}: {failure}", file.display())));
+                    }
                     if !has_started || !is_temporary(&error) {
                         return Err(failure);
                     }
@@ -141,11 +144,12 @@ impl Watch {
 
     fn first_cursor(&self) -> Result<Option<String>, Failure> {
         let Some(file) = &self.cursor_file else { return Ok(self.cursor.clone()) };
+        let no_cursor = || {
+            Failure::Usage(format!("{} holds no cursor; delete it to start again", file.display()))
+        };
         match text_file::read(file, text_file::STATE_BYTES_MAX) {
-            Ok(cursor) if cursor.trim().is_empty() => Err(Failure::Usage(format!(
-                "{} holds no cursor; delete it to start again",
-                file.display()
-            ))),
+            Ok(cursor) if cursor.trim().is_empty() => Err(no_cursor()),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(no_cursor()),
             Ok(cursor) => Ok(Some(cursor.trim().to_owned())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(Failure::Usage(format!("{}: {error}", file.display()))),

@@ -174,7 +174,8 @@ impl RingView<'_> {
             for other in self.awaited_by(layout, node) {
                 let (awaited, remedy) = (&layout.roles[&other].name, self.remedy(layout, other));
                 lines.push(format!(
-                    "{} was restored and waits for {awaited}, which cannot be reached; {remedy}",
+                    "{} was restored and waits for {awaited}, which cannot be reached; {remedy}; \
+                     if it may have the last copy of a write, its removal must be forced",
                     role.name
                 ));
             }

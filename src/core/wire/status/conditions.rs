@@ -97,7 +97,9 @@ impl Condition {
             }
             Self::LogStalled => "check the disks of the replicas, and the links between them",
             Self::WritesDeferred => "keep that node's data directory until it has handed them over",
-            Self::LockOverdue => "bring back a majority of every partition",
+            Self::LockOverdue => {
+                "bring back a majority of every partition, or wait for a rebuild to end"
+            }
             Self::ReloadFailed => {
                 "see that node's status or log, correct the file, and send SIGHUP"
             }
