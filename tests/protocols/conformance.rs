@@ -295,7 +295,9 @@ fn a_write_without_a_context_replaces_what_another_client_wrote_since_the_read()
     assert_eq!(one.call(&json!({"cmd": "SET", "key": "k", "value": "0"}))["ok"], true);
     assert_eq!(one.call(&json!({"cmd": "GET", "key": "k"}))["value"], "0");
     assert_eq!(other.say("GET k"), Value::text("0"));
-    assert_eq!(one.call(&json!({"cmd": "SET", "key": "k", "value": "1"}))["ok"], true);
+    // A replica that had yet to receive this value would keep it as a losing sibling.
+    let everywhere = json!({"cmd": "SET", "key": "k", "value": "1", "level": "all"});
+    assert_eq!(one.call(&everywhere)["ok"], true);
     assert_eq!(other.say("SET k 2"), Value::Simple("OK".into()));
     let reply = nodes[2].json().call(&json!({"cmd": "GET", "key": "k", "siblings": true}));
     assert_eq!(reply["values"], json!(["2"]), "{reply}");
