@@ -59,8 +59,9 @@ mod tests {
     #[test]
     fn a_retirement_does_not_pass_for_events_that_no_replica_had() {
         let actor = Actor::new(NodeTag(1), 7);
-        let of =
-            |seqs: &[u64]| clock_of(&Vec::from_iter(seqs.iter().map(|&seq| Dot { actor, seq })));
+        let of = |seqs: &[u64]| {
+            clock_of(&seqs.iter().map(|&seq| Dot { actor, seq }).collect::<Vec<_>>())
+        };
         let mut replica = of(&[1, 2, 3]);
         replica.retire(replica.retirement_of(NodeTag(1)).unwrap());
         for known in [of(&[]), of(&[1, 3]), of(&[1, 2, 3]), replica.without_departed_counts()] {
