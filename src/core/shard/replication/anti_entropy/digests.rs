@@ -89,7 +89,10 @@ impl AntiEntropy {
         if mine == theirs {
             sometimes!("gossiped digests showed that replicas are equal");
             self.on_equal(cx, pair);
-        } else if is_news {
+        } else if is_news || peer_state.is_rebuilding {
+            // A peer that was not ready at the last exchange may have missed a retirement, which
+            // changes no number of events, and have found itself equal by an older digest.
+            peer_state.equal.take_if(|_| peer_state.is_rebuilding);
             peer_state.due = Some(cx.now.mono);
             cx.repairs.wake(cx.now.mono);
         }
