@@ -49,21 +49,21 @@ EXCUSE_CEILINGS = {
     "every copy was corrupt, and a node reported unknown losses": 15,
     # Anomalies.
     "a damaged replica acted before it knew of its loss": 4,
-    "a disk lost a hint, or its delivered write": 6,
+    "a disk lost a hint, or its delivered write": 4,
     "a slow clock hid the age of a forgotten request id": 4,
     "a starting node took its clone for a rollback": 4,
     "a survivor kept a vote that a lost majority had replaced": 1,
-    "a write at a weak level was applied again": 2,
+    "a write at a weak level was applied again": 1,
     "a wrong clock expired a value early or late": 12,
     "an acknowledgement counted a write that a disk lost": 20,
     "an unannounced copy of a disk answered": 8,
     # Failed or late requests.
-    "a further fault struck before a rebuild or ring change had ended": 4,
-    "a node could not tell what its corrupt bytes had held": 5,
+    "a further fault struck before a rebuild or ring change had ended": 1,
+    "a node could not tell what its corrupt bytes had held": 1,
     "a sick node stalled with a convergent write in flight": 4,
-    "a tiny table or fast clocks made a request id look forgotten": 4,
+    "a tiny table or fast clocks made a request id look forgotten": 2,
     "health missed a bad link, or a slow or damaged node": 4,
-    "slow disks, distant sites or a catch-up held up a majority": 8,
+    "slow disks, distant sites or a catch-up held up a majority": 3,
 }
 # The coverage points that show a bound of src/core/bounds.rs being crossed.
 # simulations/main.rs demands the others of single scenarios.
