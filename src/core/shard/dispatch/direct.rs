@@ -10,7 +10,6 @@ use crate::api::collection::Kind;
 use crate::api::deadline::Deadline;
 use crate::api::{Expiry, Policy, Reply, RequestId, databases};
 use crate::causality::{Entry, Object};
-use crate::cluster::Layout;
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
@@ -104,15 +103,8 @@ impl Shard {
             return Err(Declined);
         }
         let is_expired = |it: &Entry| it.is_expired(self.shared.clocks.cluster_time(now).unix_ms);
-        if !entry.as_ref().is_some_and(is_expired) {
-            return Ok(entry);
-        }
-        // In a cluster, the level of the read decides what an expiry needs.
-        if self.shared.view.layout().is_some_and(Layout::has_peers) {
-            Err(Declined)
-        } else {
-            Ok(None)
-        }
+        // The level of the read decides what an expiry needs.
+        if entry.as_ref().is_some_and(is_expired) { Err(Declined) } else { Ok(entry) }
     }
 
     pub(crate) fn newest_direct_put(&self, key: &Key) -> Option<Seq> {

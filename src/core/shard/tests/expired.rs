@@ -56,7 +56,7 @@ fn pages(world: &mut World, node: usize, limit: u32) -> Vec<Vec<Key>> {
 
 #[test]
 fn only_a_strict_read_keeps_an_expired_key_away_when_the_time_goes_back() {
-    for (nodes, replicas) in [(3, 3), (4, 3), (5, 5), (2, 1)] {
+    for (nodes, replicas) in [(3, 3), (4, 3), (5, 5), (2, 1), (1, 1)] {
         let (mut world, keys) = world(nodes, replicas, 2);
         set_ahead(&mut world, 0..nodes, TTL_MS);
         assert!(!exists(&mut world, nodes - 1, &keys[0], Consistency::Strict));

@@ -136,10 +136,11 @@ pub(crate) fn makes_expiry_durable(layout: &Layout, read: &Request) -> bool {
         && read.op.bucket().is_some_and(|bucket| has_durable_expiry(layout, bucket))
 }
 
-/// A node without peers has one clock, and convergent values never pass through the log.
+/// Convergent values never pass through the log. A node without peers is no exception, because its
+/// clock can go back, and nodes with slower clocks can join it.
 #[inline]
 pub(crate) fn has_durable_expiry(layout: &Layout, bucket: BucketId) -> bool {
-    layout.has_peers() && !bucket.is_internal() && !layout.is_convergent(bucket)
+    !bucket.is_internal() && !layout.is_convergent(bucket)
 }
 
 /// The path of a plain EXPIRE, or a plain delete without a context, once its leader has `found` the

@@ -4,9 +4,9 @@
 //! *delete* what had expired by then, as a strict read does, and its partition is not calm until
 //! that is done.
 //!
-//! A cache has too many expired keys for that, so the cut *hides* them instead. So does a node
-//! without peers, and a convergent bucket. The replica's list of expired keys is then corrected for
-//! those that it has yet to examine, and for those that it has examined after the time of the cut.
+//! A cache has too many expired keys for that, so the cut *hides* them instead. So does a
+//! convergent bucket. The replica's list of expired keys is then corrected for those that it has
+//! yet to examine, and for those that it has examined after the time of the cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -202,17 +202,13 @@ impl Series {
 }
 
 impl Split {
-    /// Each key of a read with its value at `unix_ms`; `None` for one that was declined.
-    fn found(
-        &self,
-        command: &Command,
-        unix_ms: u64,
-    ) -> impl Iterator<Item = Option<(&Key, Option<&Entry>)>> {
+    /// Each key of a read with its value; `None` for one that was declined. A value that has
+    /// expired since is shown, because only a shard can make an expiry durable.
+    fn found(&self, command: &Command) -> impl Iterator<Item = Option<(&Key, Option<&Entry>)>> {
         let places = self.places.get(command.keys.clone()).unwrap_or_default();
         places.iter().map(move |&(part, position)| {
             let part = self.parts.get(part)?;
-            let entry = part.found.get(position)?.as_ref();
-            Some((part.keys.get(position)?, entry.filter(|it| !it.is_expired(unix_ms))))
+            Some((part.keys.get(position)?, part.found.get(position)?.as_ref()))
         })
     }
 
@@ -357,14 +353,11 @@ impl Connection {
     fn answer_reads(&mut self, split: &Split, facts: &Facts<'_>, out: &mut BytesMut) -> usize {
         let Codec::Resp(decoder) = &self.codec else { return 0 };
         let (writer, now) = (&mut Writer { out, version: decoder.version() }, facts.now);
-        // In a cluster only a shard may find a value expired, because the read may be strict.
-        let has_peers = facts.view.layout.as_ref().is_some_and(|layout| layout.has_peers());
-        let unix_ms = if has_peers { 0 } else { now.unix_ms };
         let latency_us = now.mono.0.saturating_sub(split.began.0);
         let [get, mget, _] = ROWS.map(|row| CommandId::of_resp(Some(row)));
         let (mut count, mut length) = (0, 0);
         for command in &split.commands {
-            let bytes = split.found(command, unix_ms).try_fold(writer.out.len(), |sum, found| {
+            let bytes = split.found(command).try_fold(writer.out.len(), |sum, found| {
                 Some(sum + found?.1.map_or(0, |entry| entry.payload.len()))
             });
             if bytes.is_none_or(|bytes| bytes > REPLY_BYTES_MAX) {
@@ -377,7 +370,7 @@ impl Connection {
                 get
             };
             self.sample_client(now.mono);
-            for (key, entry) in split.found(command, unix_ms).flatten() {
+            for (key, entry) in split.found(command).flatten() {
                 match entry {
                     Some(entry) => writer.bulk(&entry.payload),
                     None => writer.null(),
