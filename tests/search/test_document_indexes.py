@@ -276,6 +276,27 @@ class Documents(Case):
         self.assertEqual(found, [1, "d", ["$", '{"a":"x"}']])
 
 
+class Flushes(Case):
+    def test_a_flush_drops_the_indexes_of_its_databases(self):
+        nodes = self.cluster(3, "--shards", 2, "--partitions", 16)
+        one, other, beside = (
+            self.enterContext(nodes[number].connect(database))
+            for number, database in [(0, 1), (1, 1), (2, 2)]
+        )
+        beside.call(*words("FT.CREATE kept SCHEMA a TAG"))
+        for keys in (["k"], []):
+            for command in ("CREATE i SCHEMA a TAG", "CREATE j SCHEMA b TEXT", "ALIASADD live i"):
+                one.call(*words(f"FT.{command}"))
+            for key in keys:
+                one.call("HSET", key, "a", "x")
+            replies = other.pipeline([["FLUSHDB"], ["FT._LIST"], ["DBSIZE"]])
+            self.assertEqual(replies, ["OK", [], 0])
+            self.assertRaisesRegex(ErrorReply, "no such index", one.call, "FT.SEARCH", "live", "*")
+        self.assertEqual(beside.call("FT._LIST"), ["kept"])
+        one.call("FLUSHALL")
+        self.assertEqual(beside.call("FT._LIST"), [])
+
+
 class Graphs(Case):
     def test_a_graph_finds_most_neighbours_also_with_a_filter_and_after_a_restart(self):
         [node], chance = self.cluster(1, "--durability", "os"), random.Random(3)

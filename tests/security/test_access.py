@@ -417,6 +417,7 @@ class Access(Case):
             reply = client.say(line)
             self.assertIn("cart:thing", str(reply))
             self.assertNotIn("secret", str(reply))
+        self.assertEqual(client.say("FLUSHDB"), "OK")
         self.assertEqual(client.say("FT._LIST"), ["things"])
         client.say("SELECT 1")
         for line in ("FT._LIST", "FT.INFO things", query):

@@ -15,6 +15,8 @@ pub struct Flush {
     pub(crate) buckets: Vec<BucketId>,
     /// Set if only the keys with its prefixes are deleted.
     pub(crate) scope: Option<AccessScope>,
+    /// Whether the document indexes of the buckets go too.
+    pub(crate) drops_indexes: bool,
 }
 
 /// Deletes keys of one partition, but no value that was set after a flush began.

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Score;
 use super::fields::Sort;
 use super::schema::{IndexSchema, bad};
-use crate::api::Fault;
+use super::{Definition, Score, Search};
+use crate::api::{Fault, Op, Request};
 use crate::hash::BucketId;
-use crate::limits::{DOCUMENT_DEFINITIONS_BYTES_MAX, DOCUMENT_INDEXES_MAX};
+use crate::limits::{CHANGE_TIMEOUT_MS, DOCUMENT_DEFINITIONS_BYTES_MAX, DOCUMENT_INDEXES_MAX};
 
 /// The document indexes of a cluster, by their bucket and name. A stored type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,8 @@ pub(crate) enum Edit {
     Create(Vec<String>),
     AddFields(Vec<String>),
     Drop,
+    /// Drops every index of these buckets, whatever its name.
+    DropAllOf(Vec<BucketId>),
     AddAlias(String),
     /// Like `AddAlias`, but takes the alias from any other index.
     MoveAlias(String),
@@ -184,6 +186,10 @@ impl DocumentIndexes {
         let DocumentChange { bucket, name, edit } = change;
         let found = self.find(*bucket, name).map(|(own, it)| ((*bucket, own.clone()), it.clone()));
         let (key, mut index) = match (found, edit) {
+            (_, Edit::DropAllOf(buckets)) => {
+                self.0.retain(|(source, _), _| !buckets.contains(source));
+                return Ok(());
+            }
             (Some(found), _) => found,
             (None, Edit::Drop | Edit::DropAlias) => return Ok(()),
             (None, Edit::Restore(words, _)) if words.is_empty() => return Ok(()),
@@ -202,7 +208,7 @@ impl DocumentIndexes {
             Edit::Restore(words, aliases) if !words.is_empty() => {
                 (index.words, index.aliases) = (words.clone(), aliases.clone());
             }
-            Edit::Drop | Edit::Restore(..) => {
+            Edit::Drop | Edit::DropAllOf(_) | Edit::Restore(..) => {
                 self.0.remove(&key);
                 return Ok(());
             }
@@ -236,6 +242,11 @@ impl DocumentIndexes {
 }
 
 impl DocumentChange {
+    pub(crate) fn into_request(self) -> Request {
+        let op = Op::Search(Box::new(Search::defining(Definition::of_documents(self))));
+        Request { left_ms: CHANGE_TIMEOUT_MS, ..Request::new(op) }
+    }
+
     /// The answer of Redis if the change was in effect before it was asked for. Libraries look for
     /// these words.
     pub(crate) fn check_repeated(&self) -> Result<(), Fault> {
@@ -244,7 +255,7 @@ impl DocumentChange {
             Edit::AddFields(words) => bad(format!("Duplicate field in schema - {}", words[0])),
             Edit::Drop => unknown_index(&self.name),
             Edit::AddAlias(_) => bad("Alias already exists".to_owned()),
-            Edit::MoveAlias(_) | Edit::Restore(..) => return Ok(()),
+            Edit::DropAllOf(_) | Edit::MoveAlias(_) | Edit::Restore(..) => return Ok(()),
             Edit::DropAlias => bad("Alias does not exist".to_owned()),
         })
     }

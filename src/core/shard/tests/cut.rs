@@ -40,7 +40,7 @@ fn count() -> Request {
 }
 
 fn flush() -> Request {
-    let flush = Flush { buckets: vec![BucketId(0)], scope: None };
+    let flush = Flush { buckets: vec![BucketId(0)], scope: None, drops_indexes: true };
     Request::new(Op::Conditional(Box::new(Command::Flush(Box::new(flush)))))
 }
 

@@ -15,7 +15,8 @@ pub(in crate::wire) struct Flush {
 impl Flush {
     /// `template` has the options of the scans and deletes.
     pub(in crate::wire) fn new(template: Request, buckets: Vec<BucketId>) -> Self {
-        let command = Command::Flush(Box::new(api::flush::Flush { buckets, scope: None }));
+        let flush = api::flush::Flush { buckets, scope: None, drops_indexes: true };
+        let command = Command::Flush(Box::new(flush));
         let request = Request { op: Op::Conditional(Box::new(command)), ..template };
         Self { request: Some(request), result: None }
     }
@@ -25,6 +26,8 @@ impl Flush {
             && let Command::Flush(flush) = &mut **command
         {
             flush.scope = scope.has_prefixes().then(|| scope.clone());
+            // A limited token can neither drop an index nor create it again.
+            flush.drops_indexes = false;
             return flush.buckets.iter().try_for_each(|&bucket| scope.check_bucket(bucket));
         }
         unreachable!("a new call has sent no request")

@@ -14,6 +14,7 @@
 
 mod atomic;
 mod deletes;
+mod indexes;
 mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -36,6 +37,7 @@ use crate::shard::view::Demand;
 use crate::time::Mono;
 use atomic::AtomicFlushOp;
 use deletes::{Found, Planner, resolved};
+use indexes::DropIndexesOp;
 use unfinished::Marker;
 pub(crate) use unfinished::UnfinishedFlushes;
 
@@ -146,6 +148,7 @@ impl FlushOp {
         if cx.operations.iter::<Self>().count() + atomic >= FLUSHES_MAX {
             return cx.fail(origin, overloaded("too many flushes are running"));
         }
+        let origin = DropIndexesOp::after(cx, origin, flush);
         let template = Request { op: Op::Count { bucket: BucketId::default() }, ..request.clone() };
         if AtomicFlushOp::begin(cx, origin, flush, &template) {
             return;

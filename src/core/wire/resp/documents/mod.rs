@@ -17,10 +17,10 @@ use crate::api::search::documents::{
     DocumentChange, DocumentSearch, Edit, Projection, QueryOptions,
 };
 use crate::api::search::schema::{AttributeKind, IndexSchema, bad, unsupported};
-use crate::api::search::{Definition, Goal, Search};
+use crate::api::search::{Goal, Search};
 use crate::api::{Fault, Op, Request, Session, WriteContext};
 use crate::hash::Key;
-use crate::limits::{CHANGE_TIMEOUT_MS, SEARCH_HITS_MAX};
+use crate::limits::SEARCH_HITS_MAX;
 use crate::redis::commands::Command;
 use crate::redis::eval::Meter;
 use crate::redis::json::Path;
@@ -38,11 +38,7 @@ impl Planner {
     ) -> Result<Call, Refusal> {
         let (bucket, word) = (arguments.bucket.id(), |index| text(arguments.at(index)));
         let words = |from| (from..arguments.len()).map(word).collect::<Result<Vec<_>, _>>();
-        let change = |name, edit| {
-            let change = Definition::of_documents(DocumentChange { bucket, name, edit });
-            let op = Op::Search(Box::new(Search::defining(change)));
-            Request { left_ms: CHANGE_TIMEOUT_MS, ..Request::new(op) }
-        };
+        let change = |name, edit| DocumentChange { bucket, name, edit }.into_request();
         let (name, edit) = match command.name {
             "ft._list" => {
                 session.access.scope().map_or(Ok(()), |scope| scope.check_bucket(bucket))?;
