@@ -26,6 +26,9 @@ const NO_PAGE_LEAKED: &str = "G2 no page is leaked";
 const COLLECTING_US: u64 = 90_000_000;
 const POLL_US: u64 = 3_000_000;
 
+/// Faults, each with the key that lacks a page because of it. A leaked page has no key.
+type Losses = Vec<(Option<Key>, Cause)>;
+
 /// What one replica stores of one partition.
 #[derive(Default)]
 struct Stored {
@@ -47,17 +50,19 @@ pub(crate) fn await_collection(world: &mut World) {
             remaining_defect(world, COLLECTING_US);
         }
     }
-    let mut loss = None;
-    if let Some((invariant, text)) = first_defect(world, &mut loss) {
+    let mut losses = Losses::new();
+    if let Some((invariant, text)) = first_defect(world, &mut losses) {
         world.truth.violate(invariant, text);
     }
-    world.env.books.excuse_keyless(LOST_WRITE, loss);
+    for (key, cause) in losses {
+        world.env.books.account.excuses.grant(LOST_WRITE, key.as_ref(), Some(cause));
+    }
 }
 
 fn remaining_defect(world: &mut World, limit_us: u64) -> Option<(&'static str, String)> {
     let end_us = world.env.now_us + limit_us;
     loop {
-        let defect = first_defect(world, &mut None)?;
+        let defect = first_defect(world, &mut Losses::new())?;
         if world.env.now_us >= end_us {
             return Some(defect);
         }
@@ -65,10 +70,10 @@ fn remaining_defect(world: &mut World, limit_us: u64) -> Option<(&'static str, S
     }
 }
 
-/// `loss` is set to the fault that excuses a defect.
-fn first_defect(world: &World, loss: &mut Option<Cause>) -> Option<(&'static str, String)> {
+/// The defects that a fault excuses go to `losses` instead.
+fn first_defect(world: &World, losses: &mut Losses) -> Option<(&'static str, String)> {
     let mut copies = BTreeMap::new();
-    (0..world.hosts.len()).find_map(|place| defect(world, place, &mut copies, loss))
+    (0..world.hosts.len()).find_map(|place| defect(world, place, &mut copies, losses))
 }
 
 /// `copies` has the pages of the replicas that were checked before.
@@ -76,7 +81,7 @@ fn defect(
     world: &World,
     place: Place,
     copies: &mut BTreeMap<(u16, PageId), Bytes>,
-    loss: &mut Option<Cause>,
+    losses: &mut Losses,
 ) -> Option<(&'static str, String)> {
     let (host, name) = (&world.hosts[place], place + 1);
     let layout = host.layout()?;
@@ -115,10 +120,10 @@ fn defect(
             copies.entry((partition, **id)).or_insert_with(|| Bytes::clone(page)) != *page
         });
         let other =
-            other.map(|(id, _)| (NO_PAGE_LOST, format!("{id:?} differs from another copy")));
-        let (invariant, text) = stored.defect().or(other)?;
+            other.map(|(id, _)| (NO_PAGE_LOST, None, format!("{id:?} differs from another copy")));
+        let (invariant, key, text) = stored.defect().or(other)?;
         if let Some(cause) = damage_of_all(PartitionId(partition)) {
-            *loss = Some(cause);
+            losses.push((key.cloned(), cause));
             return None;
         }
         Some((invariant, format!("in partition {partition} of n{name}, {text}")))
@@ -126,7 +131,7 @@ fn defect(
 }
 
 impl Stored {
-    fn defect(&self) -> Option<(&'static str, String)> {
+    fn defect(&self) -> Option<(&'static str, Option<&Key>, String)> {
         let mut needed = BTreeSet::new();
         for (anchor, owner) in &self.anchors {
             let mut unvisited = vec![*anchor];
@@ -138,18 +143,18 @@ impl Stored {
                     let page = Patched::new(page.clone(), patch).page;
                     unvisited.extend(children(id, page).into_iter().map(|it| it.0));
                 } else if let Some(key) = owner {
-                    let key = key.bytes.escape_ascii();
-                    return Some((NO_PAGE_LOST, format!("'{key}' lacks {id:?}")));
+                    let text = format!("'{}' lacks {id:?}", key.bytes.escape_ascii());
+                    return Some((NO_PAGE_LOST, Some(key), text));
                 }
             }
         }
         if self.has_undo_log {
-            return Some((NO_PAGE_LEAKED, String::from("the undo log is not empty")));
+            return Some((NO_PAGE_LEAKED, None, String::from("the undo log is not empty")));
         }
         if self.has_stale_names {
-            return Some((NO_PAGE_LEAKED, String::from("a sorted set keeps stale names")));
+            return Some((NO_PAGE_LEAKED, None, String::from("a sorted set keeps stale names")));
         }
         let leaked = self.pages.keys().find(|id| !needed.contains(id))?;
-        Some((NO_PAGE_LEAKED, format!("nothing refers to {leaked:?}")))
+        Some((NO_PAGE_LEAKED, None, format!("nothing refers to {leaked:?}")))
     }
 }

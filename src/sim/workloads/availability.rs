@@ -174,7 +174,10 @@ impl Probe {
             && self.began_us < io.truth.health.stalled_at_us + NOTICE_US;
         let stalled_us = io.truth.health.stalled_at_us;
         let cause = Cause::new("pause or stuck_disk", stalled_us..=stalled_us + NOTICE_US);
-        io.env.books.excuse_keyless(STALLED, applies.then_some(cause))
+        let key = self.others.last().and_then(|command| command.strip_prefix("INCR "));
+        key.is_some_and(|key| {
+            io.env.books.excuse(STALLED, &Key::plain(key.to_owned()), applies.then_some(cause))
+        })
     }
 
     /// The pipeline of one attempt.
