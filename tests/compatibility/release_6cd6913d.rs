@@ -23,6 +23,8 @@ use crate::membership::tools::{settle, wait_for_status};
 const RELEASE: &str = "6cd6913d";
 /// The keys that the lagging node has missed, and those of each unfinished batch.
 const KEY_COUNT: usize = 24;
+/// The keys that were deleted without that node.
+const STALE_COUNT: usize = 8;
 const BATCHES: [&str; 3] = ["plain", "expiring", "deleting"];
 
 /// A cluster that was killed with an undecided layout, and whose node n3 had died earlier.
@@ -58,22 +60,10 @@ impl Interrupted {
             wait_for_status(node, "the hints to be delivered", |it| it["hints"]["held"] == 0);
             call(node, &json!({"cmd": "COUNT", "bucket": "undecided"}));
             (self.assert_earlier_data)(node);
-            self.assert_missed_writes(node);
+            assert_missed_writes(node, self.level);
             self.assert_batches(node);
         }
         assert_takes_writes(&nodes);
-    }
-
-    fn assert_missed_writes(&self, node: &Node) {
-        for number in 0..KEY_COUNT {
-            assert_eq!(value(node, "missed", &format!("missed{number}")), number.to_string());
-        }
-        for number in 0..8 {
-            assert_eq!(value(node, "carts", &format!("stale{number}")), Value::Null);
-        }
-        if self.level > 1 {
-            assert_eq!(words_in(node, "missed", "INCRBY count 0"), ["7"]);
-        }
     }
 
     fn assert_batches(&self, node: &Node) {
@@ -90,6 +80,18 @@ impl Interrupted {
         if self.batches.contains(&"deleting") {
             wait_for("the delete", || value(node, "missed", "doomed").is_null().then_some(()));
         }
+    }
+}
+
+fn assert_missed_writes(node: &Node, level: u8) {
+    for number in 0..KEY_COUNT {
+        assert_eq!(value(node, "missed", &format!("missed{number}")), number.to_string());
+    }
+    for number in 0..STALE_COUNT {
+        assert_eq!(value(node, "carts", &format!("stale{number}")), Value::Null);
+    }
+    if level > 1 {
+        assert_eq!(words_in(node, "missed", "INCRBY count 0"), ["7"]);
     }
 }
 
@@ -315,4 +317,34 @@ fn level_6_recovers_with_hints_batch_logs_and_a_join_that_was_handing_over() {
         assert_earlier_data: assert_recorded_data,
     };
     cluster.assert_recovery();
+}
+
+/// `tests/fixtures/recorder/rebuild.py` describes the cluster.
+#[test]
+fn a_rebuild_that_was_killed_halfway_goes_on_without_the_flag_that_began_it() {
+    let mut nodes = fixture_nodes("6cd6913d-rebuild", "restored", 3);
+    start_all(&mut nodes);
+    settle(&nodes[0], 3);
+    for node in &nodes {
+        assert_recorded_data(node);
+        assert_missed_writes(node, 6);
+    }
+    assert!(nodes[2].printed().contains("rebuil"), "{}", nodes[2].printed());
+    assert_takes_writes(&nodes);
+
+    let get = |bucket, key| json!({"cmd": "GET", "bucket": bucket, "key": key, "level": "one"});
+    // Alone, the rebuilt node can answer only from its own copy.
+    nodes[..2].iter_mut().for_each(|node| assert!(node.stop().success()));
+    for number in 0..KEY_COUNT {
+        assert_eq!(
+            call(&nodes[2], &get("missed", format!("missed{number}")))["value"],
+            number.to_string()
+        );
+    }
+    for number in 0..STALE_COUNT {
+        assert_eq!(
+            nodes[2].json().call(&get("carts", format!("stale{number}")))["code"],
+            "not_found"
+        );
+    }
 }
