@@ -8,8 +8,10 @@
 #![allow(clippy::unwrap_used, reason = "this is test code")]
 
 mod clients;
+mod commands;
 mod inputs;
 mod peer;
+mod queries;
 mod wal;
 
 #[path = "../../src/tools"]
@@ -49,11 +51,14 @@ mod tools {
         mod input;
         mod rdb;
         mod record;
+        mod samples;
         mod shape;
         mod source;
         mod spool;
         mod table;
 
+        #[path = "../../../tests/fuzz/files.rs"]
+        pub(crate) mod files;
         #[path = "../../../tests/fuzz/rdb.rs"]
         pub(crate) mod target;
     }
@@ -77,9 +82,12 @@ impl Target {
         Some(match name {
             "resp" => clients::RESP,
             "json" => clients::JSON,
+            "commands" => commands::TARGET,
+            "queries" => queries::TARGET,
             "peer" => peer::TARGET,
             "wal" => wal::TARGET,
             "rdb" => tools::import::target::TARGET,
+            "files" => tools::import::files::TARGET,
             "backup" => tools::backup::target::TARGET,
             _ => return None,
         })

@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 
 seconds=${1:-600}
 targets=("${@:2}")
-[ ${#targets[@]} -gt 0 ] || targets=(rdb backup wal peer resp json)
+[ ${#targets[@]} -gt 0 ] || targets=(rdb files backup wal peer resp json commands queries)
 if ! [[ $seconds =~ ^[1-9][0-9]*$ ]]; then
     echo "usage: $0 [SECONDS] [TARGET...]" >&2
     exit 2

@@ -13,6 +13,8 @@ mod pipeline;
 mod rdb;
 mod record;
 pub(crate) mod remote;
+#[cfg(test)]
+mod samples;
 mod shape;
 mod sink;
 mod source;

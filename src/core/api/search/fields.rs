@@ -71,7 +71,7 @@ impl Sort {
 }
 
 impl FieldChoice {
-    pub(crate) fn of_schema(schema: IndexSchema) -> Self {
+    pub fn of_schema(schema: IndexSchema) -> Self {
         Self {
             prefixes: schema.prefixes.clone(),
             schema: Some(Box::new(schema)),

@@ -72,7 +72,7 @@ struct Words<'a>(&'a [String]);
 
 impl IndexSchema {
     /// Reads the arguments of `FT.CREATE` after the name.
-    pub(crate) fn parse(source: BucketId, words: &[String]) -> Result<Self, Fault> {
+    pub fn parse(source: BucketId, words: &[String]) -> Result<Self, Fault> {
         let mut digest = Fingerprint::default();
         digest.add(&source.0.to_le_bytes());
         for word in words {

@@ -12,6 +12,8 @@
 pub(crate) mod aggregate;
 mod parser;
 mod rows;
+#[cfg(test)]
+mod samples;
 mod source;
 #[cfg(test)]
 mod tests;
