@@ -16,6 +16,7 @@ mod exemptions;
 mod expiry;
 mod forged;
 mod lying_disk;
+mod overwritten;
 mod previous;
 mod quorum_writes;
 mod races;
@@ -155,6 +156,8 @@ type Event = (PartitionId, Dot);
 struct Facts {
     dots: Dots,
     by_value: BTreeMap<Bytes, Dots>,
+    /// The events whose values a slot has dropped, each with the writes that it may have executed.
+    overwritten: BTreeMap<Dot, BTreeMap<Bytes, WriteId>>,
     /// The writes that nodes have deferred, by value.
     deferred: BTreeMap<Bytes, WriteId>,
     writes: Vec<WriteId>,
@@ -518,6 +521,7 @@ impl History {
         values: &[Bytes],
         reader: Option<Read>,
     ) {
+        self.reveal_overwritten(key, values);
         let facts = self.keys.entry(key.clone()).or_default();
         let is_written = |it| facts.by_value.contains_key(it) || facts.deferred.contains_key(it);
         let strange = values.iter().filter(|&value| !is_written(value));

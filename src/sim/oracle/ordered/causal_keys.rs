@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
 use peerage_core::api::RequestId;
 use peerage_core::causality::Dot;
 use peerage_core::hash::{Key, PartitionId};
@@ -107,6 +108,11 @@ fn mint_all(
             request: request_of(dot),
             write,
         });
+        if write.is_none() && Some(&dot) != dots.last() {
+            let sent = values.range((key.clone(), Bytes::new())..);
+            let sent = sent.take_while(|((other, _), _)| other == key);
+            history.note_overwritten(key, dot, sent.map(|((_, value), &id)| (value, id)));
+        }
         // The slot names the requests of single keys, but no batch.
         if write.is_some() || request_of(dot).is_some() {
             continue;
