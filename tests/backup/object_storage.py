@@ -86,10 +86,14 @@ class Server:
     def write(self, key, body):
         assert self.filer("PUT", key, body)[0].status == 201
 
-    def names(self, folder):
+    def sizes(self, folder):
+        """The length of each object in a folder, by its name."""
         response, body = self.filer("GET", f"{folder}/", query="?limit=10000")
         entries = json.loads(body)["Entries"] if response.status == 200 else None
-        return sorted(it["FullPath"].rsplit("/", 1)[1] for it in entries or [])
+        return {it["FullPath"].rsplit("/", 1)[1]: it["FileSize"] for it in entries or []}
+
+    def names(self, folder):
+        return sorted(self.sizes(folder))
 
 
 class Proxy(ThreadingHTTPServer):

@@ -18,13 +18,17 @@ REQUESTS_PER_CONNECTION = 100
 class Client:
     """Talks to a random node of `cluster`, and reports latencies and errors to `tally`."""
 
-    def __init__(self, cluster, tally, database, level):
-        self.cluster, self.tally, self.database, self.level = cluster, tally, database, level
+    def __init__(self, cluster, tally, database):
+        self.cluster, self.tally, self.database = cluster, tally, database
         self.connection, self.requests = None, 0
 
     def read(self, *commands):
         """Returns the last reply."""
         return self.retry(lambda _is_first: commands)[-1]
+
+    def load(self, commands):
+        """Sends writes that may be applied twice, in one pipeline without request ids."""
+        self.retry(lambda _is_first: commands)
 
     def write(self, *commands):
         """Sends a command or a transaction, and returns the last reply."""
@@ -66,7 +70,6 @@ class Client:
             node = random.choice(self.cluster.members)
             options = {"tls": self.cluster.tls, "timeout": TIMEOUT_SECONDS}
             self.connection = Connection(node.port, self.database, node.host, **options)
-            self.connection.call("KV.CONSISTENCY", "LEVEL", self.level)
         return self.connection
 
     def close(self):

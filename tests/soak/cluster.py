@@ -13,7 +13,8 @@ from harness import PEERAGE, Node, cli, free_port
 from harness.sites import Machine
 
 MEMBERS = 5
-FLAGS = ("--shards", 2, "--memory-bytes", "512MiB", "--insecure-i-know")
+BUDGET_MIB = 512
+FLAGS = ("--shards", 2, "--memory-bytes", f"{BUDGET_MIB}MiB", "--insecure-i-know")
 #: The shortest and the longest fault. Each doubling between them is equally likely.
 FAULT_SECONDS = (2, 120)
 #: The time within which a ring change or a rebuild must end.

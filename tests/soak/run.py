@@ -3,22 +3,25 @@
 
     PEERAGE=target/release/peerage tests/soak/run.py --minutes 90 FOLDER
 
-Five nodes with two shards and TLS serve plain writes, TTLs, a queue, transactions, searches and a
-continuous backup. Meanwhile nodes are killed, paused, cut off, added, removed and replaced. Clients
+Five nodes with two shards and TLS serve plain writes, TTLs of keys and fields, a queue,
+transactions, JSON, searches by words and by vectors, and a continuous backup to object storage.
+Meanwhile nodes are killed, paused, cut off, added, removed and replaced. Clients choose no level,
 retry each write under its request id, and check replies as they go. At the end, every key must hold
 its last write, in the cluster and in a node that is restored from the backup.
 
-No request may fail for minutes, and the backup must keep adding restore points. In a run of an hour
-or more, memory, disk use and descriptors must also be level in the second half.
+No request may fail for minutes, no node may use far more than its memory budget, and the backup
+must keep adding restore points. In a run of an hour or more, memory, disk use and descriptors must
+also be level in the second half.
 
 FOLDER must not exist yet. It gets the nodes' logs and the chart soak.png, and after a failure their
-data too. The script needs two idle cores, matplotlib, iproute2, and the right to create network
-namespaces.
+data too. The script needs two idle cores, matplotlib, iproute2, the S3 server `weed` in $SEAWEEDFS,
+and the right to create network namespaces.
 """
 
 import argparse
 import collections
 import contextlib
+import os
 import random
 import shutil
 import subprocess
@@ -31,13 +34,14 @@ from types import SimpleNamespace
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
+from backup import object_storage
 from client import Client
-from cluster import SETTLE_SECONDS, Cluster, Faults
+from cluster import BUDGET_MIB, SETTLE_SECONDS, Cluster, Faults
 from harness import PATIENCE, Node, cli, form, report, running, wait_for
 from harness.sites import Network, enter_namespace
 from plot import plot
 from tally import GROWTH_MAX, Tally
-from workloads import Documents, Expiring, Plain, Queue, Transfers
+from workloads import Documents, Expiring, ExpiringFields, Plain, Queue, Transfers, Vectors
 
 SAMPLE_SECONDS = 5
 CALM_SECONDS = (5, 30)
@@ -45,6 +49,8 @@ CALM_SECONDS = (5, 30)
 LEVEL_MINUTES = 60
 #: The longest time without a restore point. The shipped alert fires after about as long.
 BACKUP_GAP_SECONDS = 900
+#: The most memory that a node may use, as a multiple of its budget.
+MEMORY_MAX = 1.25
 #: A client stops after this many wrong replies, since one can cause all that follow.
 FAILURES_MAX = 5
 
@@ -53,23 +59,24 @@ class Soak:
     def __init__(self, cluster, options):
         self.cluster, self.minutes, self.folder = cluster, options.minutes, options.folder
         self.tally, self.stopping = Tally(), threading.Event()
-        self.backups, self.metrics = self.folder / "backups", self.folder / "backup.prom"
+        self.backups = f"s3://{object_storage.BUCKET}/soak"
+        self.metrics = self.folder / "backup.prom"
         self.workloads = [
-            Plain("plain", options.keys, pipeline=40),
-            Plain("sloppy", 20_000, pipeline=1, level="sloppy"),
+            Plain(options.keys),
             Expiring(),
+            ExpiringFields(),
             Queue(),
             Transfers(),
             Documents(),
+            Vectors(),
         ]
 
     def client(self, workload, cluster=None):
-        level = "quorum" if cluster else workload.level
-        return Client(cluster or self.cluster, self.tally, workload.database, level)
+        return Client(cluster or self.cluster, self.tally, workload.database)
 
     def fill(self):
         self.cluster.form()
-        Client(self.cluster, self.tally, Documents.database, "quorum").write(("DEL", "nothing"))
+        Client(self.cluster, self.tally, Documents.database).write(("DEL", "nothing"))
         self.cluster.cli("bucket", "set", f"db{Documents.database}", "--search", "text")
         for workload in self.workloads:
             with contextlib.closing(self.client(workload)) as client:
@@ -77,6 +84,20 @@ class Soak:
         self.cluster.cli("index", "wait")
         report("filled the cluster")
         self.tally = Tally()
+
+    @contextlib.contextmanager
+    def object_storage(self):
+        """Runs an S3 server, and points the commands that this script starts at it."""
+        certificate = self.folder / "certs" / self.cluster.machines[0].wan
+        self.storage = object_storage.Server(self.folder / "storage", certificate)
+        try:
+            self.storage.wait_ready()
+            os.environ["AWS_ENDPOINT_URL"] = f"http://127.0.0.1:{self.storage.ports['s3']}"
+            os.environ["AWS_ACCESS_KEY_ID"] = object_storage.KEY_ID
+            os.environ["AWS_SECRET_ACCESS_KEY"] = object_storage.SECRET
+            yield
+        finally:
+            self.storage.stop()
 
     @contextlib.contextmanager
     def following(self):
@@ -109,7 +130,8 @@ class Soak:
         began, gap = time.time(), 0
         while not self.stopping.wait(SAMPLE_SECONDS):
             gap = max(gap, time.time() - max(began, self.newest_point()))
-            self.tally.sample(self.cluster.members, self.backup, self.backups)
+            stored_bytes = sum(self.storage.sizes("soak").values())
+            self.tally.sample(self.cluster.members, self.backup, stored_bytes)
             self.tally.save(self.folder / "samples.json")
         report(text := f"the backup had no restore point for up to {gap:.0f} s")
         if gap > BACKUP_GAP_SECONDS:
@@ -143,7 +165,7 @@ class Soak:
             except AssertionError as error:
                 self.tally.fail(f"{type(workload).__name__} in {name}: {error}")
         for database, count in counts.items():
-            with contextlib.closing(Client(cluster, self.tally, database, "quorum")) as client:
+            with contextlib.closing(Client(cluster, self.tally, database)) as client:
                 client.connect().socket.settimeout(SETTLE_SECONDS)
                 if (size := client.read(("DBSIZE",))) != count:
                     self.tally.fail(f"database {database} of {name} has {size} keys, not {count}")
@@ -177,6 +199,10 @@ class Soak:
             self.check(SimpleNamespace(members=nodes, tls=None), "the restored node")
 
     def check_levels(self):
+        peak = self.tally.peak_memory()
+        report(text := f"a node used up to {peak:.0f} MiB of memory, with a budget of {BUDGET_MIB}")
+        if peak > MEMORY_MAX * BUDGET_MIB:
+            self.tally.fail(text)
         for name, before, after in self.tally.levels():
             report(text := f"{name}: {before:.0f} in the third quarter, {after:.0f} in the fourth")
             if self.minutes >= LEVEL_MINUTES and after > GROWTH_MAX * before:
@@ -216,19 +242,21 @@ def main():
         parser.error("--minutes must be at least 1, and --keys at least 1000")
     if options.folder.exists():
         parser.error(f"{options.folder} exists already")
+    if "SEAWEEDFS" not in os.environ:
+        parser.error("$SEAWEEDFS must name the program weed")
     if reason := enter_namespace():
         sys.exit(f"cannot create network namespaces, so nothing was run: {reason}")
     options.folder.mkdir(parents=True)
     with Network(has_namespaces=True) as network:
         soak = Soak(Cluster(network, options.folder), options)
-        with running(soak.cluster.nodes):
+        with running(soak.cluster.nodes), soak.object_storage():
             try:
                 soak.run()
             finally:
                 soak.summarise()
     if soak.tally.failures:
         sys.exit(1)
-    for data in [soak.backups, *options.folder.glob("*/data")]:
+    for data in [options.folder / "storage", *options.folder.glob("*/data")]:
         shutil.rmtree(data)
     print("The soak lost nothing.")
 

@@ -26,7 +26,7 @@ def disk_bytes(folder):
     return total
 
 
-def usage(process, folder):
+def usage(process, stored_bytes):
     """None if the process has ended."""
     with contextlib.suppress(OSError):
         pages = int(Path(f"/proc/{process.pid}/statm").read_text().split()[1])
@@ -35,7 +35,7 @@ def usage(process, folder):
             os.listdir(f"/proc/{process.pid}/fd"),
         )
         if pages and process.poll() is None:
-            return dict(zip(RESOURCES, (memory / MIB, disk_bytes(folder) / MIB, len(descriptors))))
+            return dict(zip(RESOURCES, (memory / MIB, stored_bytes / MIB, len(descriptors))))
     return None
 
 
@@ -69,11 +69,11 @@ class Tally:
         self.faults.append({"kind": kind, "nodes": names, "from": began, "to": self.minute()})
         report(f"{kind} {names}: ended")
 
-    def sample(self, members, backup, backup_folder):
+    def sample(self, members, backup, backup_bytes):
         """Records the latencies since the last sample, and the resources now."""
         latencies, self.latencies = sorted(self.latencies), []
         ranks = {"median": 0.5, "p99": 0.99, "worst": 1} if latencies else {}
-        nodes = [usage(node.process, node.data_dir) for node in members]
+        nodes = [usage(node.process, disk_bytes(node.data_dir)) for node in members]
         running = [it for it in nodes if it]
         largest = {name: max((it[name] for it in running), default=0) for name in RESOURCES}
         self.samples.append(
@@ -86,7 +86,7 @@ class Tally:
                 "usage": {
                     "the node that never restarts": nodes[0],
                     "the largest node": largest,
-                    "the backup": usage(backup, backup_folder),
+                    "the backup": usage(backup, backup_bytes),
                 },
             }
         )
@@ -100,6 +100,10 @@ class Tally:
             for name, label in RESOURCES.items():
                 means = (statistics.mean([it[name] for it in part if it] or [0]) for part in usages)
                 yield f"{label} of {process}", *means
+
+    def peak_memory(self):
+        """The most that any node has used, in MiB."""
+        return max(it["usage"]["the largest node"]["memory"] for it in self.samples)
 
     def save(self, path):
         path.write_text(json.dumps({"samples": self.samples, "faults": self.faults}))

@@ -6,7 +6,9 @@ each key's value once the steps have ended. A workload takes up to `rate` steps 
 
 import collections
 import itertools
+import json
 import random
+import struct
 import threading
 import time
 
@@ -30,13 +32,13 @@ def expect(found, wanted, what):
 
 
 class Workload:
-    database, level, rate = 0, "quorum", 10
+    database, rate = 0, 10
     #: The number of threads that call `step`.
     threads = 1
 
     def fill(self, client):
         for batch in batches(self.expected(), FILL_WRITES):
-            client.write_all([[("SET", *pair)] for pair in batch])
+            client.load([("SET", *pair) for pair in batch])
 
     def check(self, client):
         """Reads every key, and returns how many of them exist."""
@@ -50,27 +52,30 @@ class Workload:
 
 
 class Plain(Workload):
-    """Overwrites random keys in pipelines, and reads one."""
+    """Overwrites random keys with a pipeline or an MSET, and reads one."""
 
-    def __init__(self, name, keys, pipeline, level="quorum"):
-        self.name, self.pipeline, self.level = name, pipeline, level
+    WRITES = 20
+
+    def __init__(self, keys):
         self.versions = [0] * keys
 
     def pair(self, number):
-        return f"{self.name}:{number}", f"{number}.{self.versions[number]}".ljust(VALUE_BYTES, "-")
+        return f"plain:{number}", f"{number}.{self.versions[number]}".ljust(VALUE_BYTES, "-")
 
     def expected(self):
         return map(self.pair, range(len(self.versions)))
 
     def step(self, client):
-        numbers = random.sample(range(len(self.versions)), self.pipeline)
+        numbers = random.sample(range(len(self.versions)), self.WRITES)
         for number in numbers:
             self.versions[number] += 1
-        client.write_all([[("SET", *self.pair(number))] for number in numbers])
-        # At `sloppy`, a read may miss a write that is still a hint.
-        if self.level == "quorum":
-            key, value = self.pair(random.randrange(len(self.versions)))
-            expect(client.read(("GET", key)), value, key)
+        pairs = list(map(self.pair, numbers))
+        if random.random() < 0.5:
+            client.write_all([[("SET", *pair)] for pair in pairs])
+        else:
+            client.write(("MSET", *itertools.chain(*pairs)))
+        key, value = self.pair(random.randrange(len(self.versions)))
+        expect(client.read(("GET", key)), value, key)
 
 
 class Expiring(Workload):
@@ -88,6 +93,15 @@ class Expiring(Workload):
     def fill(self, client):
         pass
 
+    def setting(self, key, value, expiry):
+        return ("SET", key, value, *expiry)
+
+    def getting(self, key):
+        return ("GET", key)
+
+    def deleting(self, key):
+        return ("DEL", key)
+
     def value_at(self, key, moment):
         value, expires = self.slots[key]
         return value if expires is None or moment < expires else None
@@ -104,15 +118,42 @@ class Expiring(Workload):
         lifetime = random.choice(self.LIFETIMES_SECONDS)
         if random.random() < 0.2:
             self.slots[key] = (None, None)
-            client.write(("DEL", key))
+            client.write(self.deleting(key))
         else:
             self.slots[key] = (value, expires := lifetime and int(time.time()) + lifetime)
-            client.write(("SET", key, value, *(("EXAT", expires) if expires else ())))
+            client.write(self.setting(key, value, ("EXAT", expires) if expires else ()))
         key, began = random.choice(self.keys), time.time()
-        found = client.read(("GET", key))
+        found = client.read(self.getting(key))
         moments = (began - self.MARGIN_SECONDS, time.time() + self.MARGIN_SECONDS)
         allowed = {self.value_at(key, moment) for moment in moments}
         assert found in allowed, f"{key} is {found!r}, but should be {self.slots[key]}"
+
+
+class ExpiringFields(Expiring):
+    """The same with the fields of a few hashes."""
+
+    rate = 10
+
+    def hash_of(self, field):
+        return f"fields:{field[-1]}"
+
+    def setting(self, field, value, expiry):
+        return ("HSETEX", self.hash_of(field), *expiry, "FIELDS", 1, field, value)
+
+    def getting(self, field):
+        return ("HGET", self.hash_of(field), field)
+
+    def deleting(self, field):
+        return ("HDEL", self.hash_of(field), field)
+
+    def check(self, client):
+        hashes = {self.hash_of(field): {} for field in self.keys}
+        for field, value in self.expected():
+            if value is not None:
+                hashes[self.hash_of(field)][field] = value
+        for key, wanted in hashes.items():
+            expect(fields(client.read(("HGETALL", key))), wanted, key)
+        return sum(map(bool, hashes.values()))
 
 
 class Queue(Workload):
@@ -185,7 +226,7 @@ class Documents(Workload):
         return map(self.pair, range(len(self.versions)))
 
     def search(self, client, number):
-        reply = client.read(("KV.SEARCH", self.word(number), "FRESH"))
+        reply = client.read(("KV.SEARCH", self.word(number)))
         hits = [(hit["key"], hit["value"]) for hit in map(fields, fields(reply)["hits"])]
         expect(hits, [self.pair(number)], f"the result for {self.word(number)}")
 
@@ -199,3 +240,63 @@ class Documents(Workload):
         for number in range(len(self.versions)):
             self.search(client, number)
         return super().check(client)
+
+
+class Vectors(Workload):
+    """Changes parts of JSON documents, and searches them by their vectors."""
+
+    database, rate = 2, 2
+    DIMENSIONS = 32
+    INDEX = (
+        "FT.CREATE points ON JSON SCHEMA $.version AS version NUMERIC $.v AS v"
+        f" VECTOR HNSW 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC L2"
+    )
+
+    def __init__(self):
+        self.versions = {f"point:{number}": 0 for number in range(20_000)}
+        self.keys = list(self.versions)
+
+    def vector(self, key):
+        chance = random.Random(f"{key} {self.versions[key]}")
+        return [chance.randrange(1_000) for _ in range(self.DIMENSIONS)]
+
+    def document(self, key):
+        return {"version": self.versions[key], "v": self.vector(key)}
+
+    def fill(self, client):
+        client.load([self.INDEX.split()])
+        for batch in batches(self.keys, FILL_WRITES):
+            client.load([("JSON.SET", key, "$", json.dumps(self.document(key))) for key in batch])
+
+    def near(self, client, key, query):
+        """The version of each document that a query finds around the vector of a key."""
+        vector = struct.pack(f"<{self.DIMENSIONS}f", *self.vector(key))
+        options = ("RETURN", 1, "version", "PARAMS", 2, "q", vector, "DIALECT", 2)
+        _, *rows = client.read(("FT.SEARCH", "points", query, *options))
+        return {found: int(row[1]) for found, row in fields(rows).items()}
+
+    def search(self, client, key):
+        exact = self.near(client, key, "@v:[VECTOR_RANGE 0.5 $q]")
+        expect(exact, {key: self.versions[key]}, f"the range around {key}")
+        # A graph may miss a neighbour, but must show no old version.
+        nearest = self.near(client, key, "*=>[KNN 5 @v $q]")
+        expect(len(nearest), 5, f"the number of neighbours of {key}")
+        expect(nearest, {it: self.versions[it] for it in nearest}, f"the neighbours of {key}")
+
+    def step(self, client):
+        key = random.choice(self.keys)
+        self.versions[key] += 1
+        changes = [
+            ("JSON.NUMINCRBY", key, "$.version", 1),
+            ("JSON.SET", key, "$.v", json.dumps(self.vector(key))),
+        ]
+        client.write(("MULTI",), *changes, ("EXEC",))
+        self.search(client, random.choice([key, random.choice(self.keys)]))
+
+    def check(self, client):
+        for key in random.sample(self.keys, 100):
+            self.search(client, key)
+        for batch in batches(self.keys, FILL_WRITES):
+            for key, text in zip(batch, client.read(("JSON.MGET", *batch, "$"))):
+                expect(text and json.loads(text), [self.document(key)], key)
+        return len(self.keys)
