@@ -216,6 +216,13 @@ impl Key {
         Self { token, bucket, bytes, mark }
     }
 
+    /// A copy for keeping. A key is usually a slice of a request, a message or a whole segment,
+    /// which a clone would keep in memory.
+    #[must_use]
+    pub(crate) fn detached(&self) -> Self {
+        Self { bytes: Bytes::copy_from_slice(&self.bytes), ..*self }
+    }
+
     /// The same name at the same token in another bucket.
     pub(crate) fn moved_to(&self, bucket: BucketId) -> Self {
         if bucket == self.bucket {

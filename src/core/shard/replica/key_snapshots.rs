@@ -93,8 +93,7 @@ impl KeySnapshots {
         for snapshot in self.open.values_mut().filter(|snapshot| snapshot.lacks(key)) {
             let stored = stored.get_or_insert_with(|| outline(table, key));
             let existed = stored.as_ref().map(|object| snapshot.shows(object));
-            // The name is a slice of a buffer that may be much longer.
-            let copy = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
+            let copy = key.detached();
             snapshot.changed.insert(copy, existed);
             snapshot.bytes += KEY_OVERHEAD_BYTES + key.bytes.len();
             self.bytes += KEY_OVERHEAD_BYTES + key.bytes.len();

@@ -439,8 +439,8 @@ impl FencedRequest {
     }
 
     /// The refusal that another replica stores under this key.
-    pub(crate) fn of_key(key: Key) -> Option<Self> {
-        Some(Self(key))
+    pub(crate) fn of_key(key: &Key) -> Option<Self> {
+        Some(Self(key.detached()))
             .filter(|refusal| refusal.0.bucket == REFUSED_BUCKET && refusal.packed_id().is_some())
     }
 

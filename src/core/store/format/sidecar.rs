@@ -300,7 +300,7 @@ impl Summary {
         }
         if header.bucket == REFUSED_BUCKET {
             let holds = state == State::ContextOnly;
-            self.refused.push((record.partition, record.key.clone(), header.lsn, holds));
+            self.refused.push((record.partition, record.key.detached(), header.lsn, holds));
         }
         self.gained.fold(&mut self.clocks, record.partition, &record.dots);
         self.drafts.push(Draft::new(header, record.key.mark, place, state));
@@ -534,10 +534,14 @@ mod tests {
 
     /// One Write, sealed as the segment's first record.
     fn written() -> (Header, Bytes) {
+        written_under(Key::plain("key"))
+    }
+
+    fn written_under(key: Key) -> (Header, Bytes) {
         let dot = Dot { actor: Actor(9), seq: 3 };
         let entries = vec![Entry::register(dot, Hlc(77), Bytes::from_static(b"value"))];
         let object = Object { entries, ..Object::default() };
-        let (key, partition) = (Key::plain("key"), PartitionId(2));
+        let partition = PartitionId(2);
         let (dots, removed) = ([dot].into(), Dots::new());
         let cause = Cause::Led;
         let record = Record { key, partition, object, dots, removed, stamp: None, cause };
@@ -555,6 +559,18 @@ mod tests {
         builder.add(&header, &bytes, 64).unwrap();
         builder.sum();
         builder.finish(64 + u64::from(header.length))
+    }
+
+    #[test]
+    fn a_summary_does_not_keep_its_segment_in_memory() {
+        let key = Key::plain("key");
+        let fence = Key::at(key.token, REFUSED_BUCKET, key.bytes.clone());
+        for (key, fences) in [(key, 0), (fence, 1)] {
+            let ((header, bytes), mut summary) = (written_under(key), Summary::default());
+            summary.add(&segment(), &header, &bytes, 64).unwrap();
+            assert_eq!(summary.refused.len(), fences);
+            assert!(bytes.is_unique());
+        }
     }
 
     #[test]

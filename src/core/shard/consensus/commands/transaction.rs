@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::Watched;
 use super::workspace::{Effects, Workspace, effects_of};
 use crate::api::collection::hash::shows_due_fields;
@@ -49,8 +47,7 @@ pub(crate) fn run(
     let source = &mut |id| workspace.page(store, id);
     let mut late = Vec::new();
     let undeclared = &mut |key: &Key| {
-        // The key is a slice of its command, which may be long.
-        let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
+        let key = key.detached();
         let needs_guard =
             || transaction.keys.iter().chain([&key]).any(|key| workspace.meets_plain_writes(key));
         let is_at_hand = workspace.is_written(&key)

@@ -250,8 +250,7 @@ impl Former {
             return 0;
         }
         // Names and values are slices of buffers that may be much longer.
-        let (key, mut object) =
-            (Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key }, object.clone());
+        let (key, mut object) = (key.detached(), object.clone());
         for entry in &mut object.entries {
             entry.payload = Bytes::copy_from_slice(&entry.payload);
         }

@@ -159,8 +159,7 @@ impl Scanner {
             let Some(winner) = read.as_ref().and_then(|read| read.siblings.first()) else {
                 continue;
             };
-            // The name is a slice of its message, which may be long.
-            let own = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
+            let own = key.detached();
             if self.keys.insert(own, (Kind::of(winner), winner.expiry_ms)).is_none() {
                 self.coverage.bytes += KEY_OVERHEAD_BYTES + key.bytes.len();
             }

@@ -117,8 +117,7 @@ impl Fetches {
             return Err(too_many_script_keys());
         }
         for (index, key) in keys.into_iter().take(room).enumerate() {
-            // A key is a slice of its command, which may be long.
-            let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..key };
+            let key = key.detached();
             self.misses.extend((index == 0).then(|| key.clone()));
             self.want(key);
         }

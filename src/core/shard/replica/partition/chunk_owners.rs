@@ -6,8 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use super::member_counts::MemberCounts;
 use crate::api::convergent::spans::{Spans, is_cut, is_span};
 use crate::api::{CHUNK_BUCKET, chunk_owner};
@@ -67,7 +65,7 @@ impl Owners {
     /// Notes a stored record. After a restart, this finds the heads that have no chunk left.
     pub(crate) fn on_examined(&mut self, key: &Key, object: &Object) {
         if object.entries.iter().any(is_span) && !self.known.contains_key(key) {
-            self.changed.push((Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key }, false));
+            self.changed.push((key.detached(), false));
         }
     }
 
@@ -77,8 +75,7 @@ impl Owners {
         {
             return;
         }
-        // The key may be a slice of a large request.
-        let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
+        let key = key.detached();
         let owner = self.known.entry(key.clone()).or_default();
         let earlier = std::mem::replace(&mut owner.spans, Spans::of(object));
         let is_deleted = owner.spans.has_lost_since(&earlier);

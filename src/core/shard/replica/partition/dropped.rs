@@ -5,8 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use crate::api::collection::paged::{Generation, Head};
 use crate::causality::Entry;
 use crate::hash::Key;
@@ -31,10 +29,7 @@ impl DroppedHeads {
         {
             if after.iter().filter_map(Head::of).all(|head| head.generation != generation) {
                 // The name is a slice of its request, which may be long.
-                self.extend([(
-                    generation,
-                    Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key },
-                )]);
+                self.extend([(generation, key.detached())]);
             }
         }
     }

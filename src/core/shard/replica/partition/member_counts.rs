@@ -107,7 +107,7 @@ impl MemberCount {
     /// `stored` are the numbers of all chunks that exist.
     pub(crate) fn new(key: &Key, stored: Vec<u16>) -> Self {
         Self {
-            key: Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key },
+            key: key.detached(),
             last_use: 0,
             kind: None,
             spans: Spans::default(),

@@ -328,7 +328,7 @@ fn store_requests(
         }
     }
     let refusals = refusals.into_iter().filter(|key| key.token.partition(partitions) == id);
-    for refusal in refusals.filter_map(FencedRequest::of_key) {
+    for refusal in refusals.filter_map(|key| FencedRequest::of_key(&key)) {
         if !cx.requests.has_refusal(&refusal) {
             cx.partitions.store_local(cx.table, refusal.record(id));
             for old in cx.requests.refuse(refusal, now) {
