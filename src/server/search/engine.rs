@@ -18,7 +18,7 @@ use peerage_core::search::fields::Record;
 use peerage_core::search::{
     Checkpoint, Document, Inventory, KeyId, Slot, Snapshot, TextIndex, key_id,
 };
-use tantivy::indexer::IndexWriterOptions;
+use tantivy::indexer::{IndexWriterOptions, LogMergePolicy};
 use tantivy::schema::{
     FAST, Field, INDEXED, IndexRecordOption, STORED, Schema, TextFieldIndexing, TextOptions,
 };
@@ -35,6 +35,12 @@ use super::vectors::{SharedVectors, Vectors};
 /// The name of the column of digests. It ends in the format of the index, which changes whenever
 /// the schema or the analysis of text does, so that older indexes are rebuilt.
 pub(super) const DIGEST: &str = "digest4";
+
+/// Segments of up to about this many documents are merged with each other every few commits. A
+/// search after a write forces a commit, so such a merge must be cheap, and must build no graph.
+const SMALL_SEGMENT_DOCUMENTS: u32 = 512;
+/// A segment is rewritten once this share of its documents has been deleted or replaced.
+const DELETED_SHARE_MAX: f32 = 0.5;
 
 /// The index of a node. It takes no memory and no files until something is indexed.
 pub(super) struct Engine {
@@ -284,6 +290,10 @@ impl Open {
             .num_worker_threads(1)
             .num_merge_threads(1);
         let writer = index.writer_with_options(options.build())?;
+        let mut merges = LogMergePolicy::default();
+        merges.set_min_layer_size(SMALL_SEGMENT_DOCUMENTS);
+        merges.set_del_docs_ratio_before_merge(DELETED_SHARE_MAX);
+        writer.set_merge_policy(Box::new(merges));
         let reader: IndexReader =
             index.reader_builder().reload_policy(ReloadPolicy::Manual).try_into()?;
         let (fields, searcher) = (Fields::new().1, reader.searcher());

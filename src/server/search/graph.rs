@@ -14,8 +14,8 @@ use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, OnceLock, Weak};
 
 use hnsw_stable::{
-    CosineQi8, Hnsw, HnswConfig, InnerProductQi8, L2Qi8, NodeId, Qi8, Qi8Ref, VectorStore,
-    VectorStoreMut,
+    Dtype, Hnsw, HnswConfig, NodeId, Qi8, VectorFamily, VectorRef, VectorStore, VectorStoreMut,
+    VectorView,
 };
 use peerage_core::api::search::vectors::Metric;
 use peerage_core::hash::Fingerprint;
@@ -24,6 +24,7 @@ use tantivy::DocId;
 use super::embedder::lower_priority;
 use super::engine::text;
 use super::guarded;
+use super::vectors::dot;
 
 /// The fewest vectors that get a graph.
 const POINTS_MIN: usize = 2_048;
@@ -33,7 +34,7 @@ const BUILD_EFFORT: usize = 128;
 /// The fewest candidates that a search keeps.
 const SEARCH_EFFORT_MIN: usize = 100;
 /// The memory of a graph for each vector, in bytes.
-const POINT_BYTES: usize = 280;
+const POINT_BYTES: usize = 288;
 
 /// A vector with one byte for each number. Its real numbers are these times `step`.
 #[derive(Clone, Debug)]
@@ -41,6 +42,8 @@ pub(super) struct Point {
     pub(super) doc: DocId,
     pub(super) step: f32,
     pub(super) numbers: Arc<[i8]>,
+    /// The product of `numbers` with themselves.
+    square: f32,
 }
 
 /// The place of a graph in its segment. The builder gives up once the segment is gone.
@@ -55,7 +58,8 @@ struct Graph {
 /// Their positions are their ids in the graph.
 struct Points(Vec<Point>);
 
-#[derive(Clone)]
+/// The library's own distances take twenty times as long as [`dot`].
+#[derive(Clone, Copy)]
 struct Distance(Metric);
 
 /// A graph that is to be loaded or built.
@@ -99,7 +103,7 @@ impl GraphSlot {
             return None;
         }
         let filter = |&at: &u32| is_allowed(&points.0[at as usize]);
-        let hits = links.search(points, query.view(), count, Some(&filter)).ok()?;
+        let hits = links.search(points, query, count, Some(&filter)).ok()?;
         let found = hits.iter().map(|hit| (hit.key as usize, points.0[hit.key as usize].doc));
         // Many equal vectors can cut a part of the graph off.
         (hits.len() == count).then(|| (found.collect(), total))
@@ -156,7 +160,7 @@ fn fill(
                 if slot.strong_count() == 0 {
                     return Ok(());
                 }
-                links.insert(&points, at, point.view()).map_err(text)?;
+                links.insert(&points, at, point).map_err(text)?;
             }
             let mut bytes = Vec::new();
             links.save_to(&mut bytes).map_err(text)?;
@@ -180,8 +184,8 @@ fn remove_others(folder: &Path, live: &BTreeSet<String>) {
 }
 
 impl Point {
-    fn view(&self) -> Qi8Ref<'_> {
-        Qi8Ref { data: &self.numbers, scale: self.step, zero_point: 0 }
+    pub(super) fn new(doc: DocId, step: f32, numbers: Arc<[i8]>) -> Self {
+        Self { doc, step, square: dot(&numbers, &numbers), numbers }
     }
 }
 
@@ -198,33 +202,54 @@ impl Points {
 }
 
 impl VectorStore for Points {
-    type Family = Qi8;
-    type Vector<'a> = Qi8Ref<'a>;
+    type Family = Distance;
+    type Vector<'a> = &'a Point;
 
     fn dim(&self) -> usize {
         self.0.first().map_or(0, |point| point.numbers.len())
     }
 
-    fn vector(&self, id: NodeId) -> Option<Qi8Ref<'_>> {
-        self.0.get(id.as_usize()).map(Point::view)
+    fn vector(&self, id: NodeId) -> Option<&Point> {
+        self.0.get(id.as_usize())
     }
 }
 
 impl VectorStoreMut for Points {
     /// The points are inserted in their order, so each is already where the graph wants it.
-    fn set(&self, _id: NodeId, _vector: Qi8Ref<'_>) -> hnsw_stable::Result<()> {
+    fn set(&self, _id: NodeId, _vector: &Point) -> hnsw_stable::Result<()> {
         Ok(())
     }
 }
 
-impl hnsw_stable::Metric for Distance {
-    type Family = Qi8;
+impl VectorRef for &Point {
+    fn len(self) -> usize {
+        self.numbers.len()
+    }
 
-    fn distance(&self, left: Qi8Ref<'_>, right: Qi8Ref<'_>) -> f32 {
-        match self.0 {
-            Metric::L2 => L2Qi8::new().distance(left, right),
-            Metric::Ip => InnerProductQi8::new().distance(left, right),
-            Metric::Cosine => CosineQi8::new().distance(left, right),
-        }
+    fn is_empty(self) -> bool {
+        self.numbers.is_empty()
+    }
+}
+
+impl VectorView<Distance> for &Point {
+    fn view(&self) -> &Point {
+        self
+    }
+}
+
+impl VectorFamily for Distance {
+    type Ref<'a> = &'a Point;
+    const DTYPE: Dtype = Qi8::DTYPE;
+}
+
+impl hnsw_stable::Metric for Distance {
+    type Family = Self;
+
+    fn distance(&self, left: &Point, right: &Point) -> f32 {
+        let scaled = |product: f32, one: &Point, other: &Point| {
+            f64::from(product) * f64::from(one.step) * f64::from(other.step)
+        };
+        let product = scaled(dot(&left.numbers, &right.numbers), left, right);
+        self.0.of_product(product, [left, right].map(|it| scaled(it.square, it, it)))
     }
 }

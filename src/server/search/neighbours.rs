@@ -194,7 +194,7 @@ impl Sketch {
             lost += (f64::from(number) - f64::from(rounded) * f64::from(step)).powi(2);
             rounded
         };
-        let point = Point { doc, step, numbers: vector.iter().map(round).collect() };
+        let point = Point::new(doc, step, vector.iter().map(round).collect());
         Self { point, square: product(vector, vector), error: lost.sqrt() }
     }
 

@@ -77,7 +77,7 @@ impl Vector {
 
     /// Its length does not matter to a cosine.
     pub(super) fn point(&self, doc: DocId) -> Point {
-        Point { doc, step: 1.0, numbers: Arc::clone(&self.numbers) }
+        Point::new(doc, 1.0, Arc::clone(&self.numbers))
     }
 
     fn new(numbers: Arc<[i8]>) -> Self {
