@@ -16,8 +16,9 @@
 //! * in place of cached values, the queues to the disk and to other nodes, the dot logs, snapshots,
 //!   consumers of the feed, connections, HTTP bodies and the segment that is being compacted.
 //!
-//! `memory_parts.rs` reports each part. Outside the budget a node uses about 25 MB for threads,
-//! partitions and free heap, and the requests that shards are running, which the throttle bounds.
+//! `memory_parts.rs` reports each part. Outside the budget a node uses about 25 MB for threads and
+//! partitions, the pages of its program, and the requests that shards are running, which the
+//! throttle bounds. After long use, the gaps in its heap add over half as much as the heap holds.
 //!
 //! A reload can change the budget. The bounds of segments, bitmaps, dot logs, HTTP buffers and the
 //! queue of the search index, and the tuning of the allocator, follow only at the next start.
