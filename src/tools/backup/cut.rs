@@ -35,7 +35,7 @@ pub(super) fn hold(
     // A retry would only prolong the pause, and another node would not know the cut.
     let once = |client: &mut Client, call: Call| {
         let outcome = client.pipeline(&[call]).pop().expect("a request has an outcome");
-        outcome.map_err(|error| Stop::NoInstant(error.to_string()))
+        outcome.map_err(|why| Stop::Overtaken(format!("found no instant without writes: {why}")))
     };
     let id = once(client, Call::read("SNAPSHOT_HOLD"))?.text("snapshot").unwrap_or_default();
     let read = read(client);
@@ -94,10 +94,15 @@ impl Cut {
             added.ok_or_else(|| Failure::unreadable(String::from("bad `reports`")))?;
         }
         let named = names(&answer, "snapshots")?;
-        let is_complete = barrier.is_complete(self.partitions)
-            && (!self.needs_every_site || barrier.has_every_site())
-            && self.snapshots.ids().all(|id| named.contains(id));
-        if is_complete { Ok(barrier) } else { Err(Stop::SnapshotLost) }
+        if !barrier.is_complete(self.partitions)
+            || self.needs_every_site && !barrier.has_every_site()
+        {
+            Err(Stop::overtaken("a partition has no majority"))
+        } else if self.snapshots.ids().all(|id| named.contains(id)) {
+            Ok(barrier)
+        } else {
+            Err(Stop::snapshot_lost())
+        }
     }
 }
 

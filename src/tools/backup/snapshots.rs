@@ -20,10 +20,8 @@ const PIPELINE_MAX: usize = 128;
 
 /// Why an attempt has ended.
 pub(super) enum Stop {
-    /// A leader or a bucket has changed, so another attempt may succeed.
-    SnapshotLost,
-    /// Why no cut was found or has lasted. Another attempt may succeed.
-    NoInstant(String),
+    /// What has changed or was late, so that another attempt may succeed.
+    Overtaken(String),
     /// Why further attempts are in vain, although a backup without an instant may succeed.
     SnapshotFailed(String),
     Failed(Failure),
@@ -51,14 +49,18 @@ struct Snapshot {
 }
 
 impl Stop {
+    pub(super) fn overtaken(why: &str) -> Self {
+        Self::Overtaken(why.into())
+    }
+
+    pub(super) fn snapshot_lost() -> Self {
+        Self::overtaken("the leader of a partition with a large collection has changed")
+    }
+
     /// What to tell the user when no further attempt follows.
     pub(super) fn reason(self) -> String {
         match self {
-            Self::SnapshotLost => {
-                String::from("a partition has no majority, or leaders or buckets keep changing")
-            }
-            Self::NoInstant(why) => format!("found no instant without writes: {why}"),
-            Self::SnapshotFailed(why) => why,
+            Self::Overtaken(why) | Self::SnapshotFailed(why) => why,
             Self::Failed(why) => why.to_string(),
         }
     }
@@ -149,7 +151,7 @@ impl Snapshots {
     ) -> Result<Vec<Bytes>, Stop> {
         let (mut calls, mut pages) = (Vec::new(), Vec::new());
         for (index, (key, name)) in names.iter().enumerate() {
-            let open = self.open.get(&bucket.partition_of(key)).ok_or(Stop::SnapshotLost)?;
+            let open = self.open.get(&bucket.partition_of(key)).ok_or_else(Stop::snapshot_lost)?;
             // Requests with one key would wait for each other. The tag keeps the partition.
             let key = format!("{{{}}}{index}", open.key);
             let call =
@@ -189,7 +191,7 @@ fn send(client: &mut Client, calls: &[Call]) -> Result<Vec<Answer>, Stop> {
     for calls in calls.chunks(PIPELINE_MAX) {
         let found = retry::all_unless(client, calls.to_vec(), &["bad_cursor", "aborted"])
             .map_err(|why| Stop::SnapshotFailed(why.to_string()))?;
-        answers.extend(found.ok_or(Stop::SnapshotLost)?);
+        answers.extend(found.ok_or_else(Stop::snapshot_lost)?);
     }
     Ok(answers)
 }

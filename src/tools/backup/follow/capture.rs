@@ -70,7 +70,7 @@ impl<'a> Capture<'a> {
         };
         for attempts in 1..ATTEMPTS_MAX {
             match attempt(self) {
-                Err(Stop::SnapshotLost | Stop::NoInstant(_)) => {
+                Err(Stop::Overtaken(_)) => {
                     self.client.change_node();
                     self.client.pause(RETRY_PAUSE * attempts);
                 }
@@ -93,7 +93,7 @@ impl<'a> Capture<'a> {
         cut.snapshots.close(self.client);
         read?;
         if self.buckets()? != buckets {
-            return Err(Stop::SnapshotLost);
+            return Err(Stop::overtaken("the buckets keep changing"));
         }
         buckets.retain(|it| it.settings.is_some());
         let (listed, recorder) = (json(&buckets), &mut self.feeds.recorder);
@@ -137,7 +137,7 @@ impl<'a> Capture<'a> {
         let has_snapshot = |partition| cut.snapshots.has(partition);
         if !ordered().flat_map(|bucket| self.partitions_with_pages(bucket)).all(has_snapshot) {
             self.needs_all_snapshots = true;
-            return Err(Stop::SnapshotLost);
+            return Err(Stop::overtaken("a collection has just become large"));
         }
         self.read_collections(buckets, cut)
     }
@@ -173,7 +173,7 @@ impl<'a> Capture<'a> {
         // A snapshot also lacks a page that repair has replaced, so only a second failure counts.
         let earlier = std::mem::replace(&mut self.damaged, damaged);
         if !self.damaged.is_subset(&earlier) {
-            return Err(Stop::SnapshotLost);
+            return Err(Stop::overtaken("a page of a large collection is missing"));
         }
         for (bucket, key) in &self.damaged {
             recorder.omit(Lacks::Collection.of(bucket, key));

@@ -89,7 +89,7 @@ impl Feeds<'_> {
             } else if behind.all(|it| it.is_caught_up) {
                 let waited = clock.since(*waits_since.get_or_insert_with(|| clock.now()));
                 if waited > PATIENCE {
-                    return Err(Stop::SnapshotLost);
+                    return Err(Stop::overtaken("the replicas of a partition keep differing"));
                 }
                 // Writes that are merely on their way arrive within the first pause.
                 if waited >= PAUSE {
@@ -133,9 +133,9 @@ impl Feeds<'_> {
                 // After a failover, a node of another cluster may have begun this feed.
                 status::confirm(client, self.cluster)?;
                 self.drop_feed(name)?;
-                return Err(Stop::SnapshotLost);
+                return Err(Stop::overtaken("the change feed must begin again"));
             }
-            Err(_) => return Err(Stop::SnapshotLost),
+            Err(_) => return Err(Stop::overtaken("a bucket has been dropped")),
         };
         let cursor = answer.text("cursor").unwrap_or_default();
         let position = URL_SAFE_NO_PAD.decode(&cursor).unwrap_or_default();
