@@ -462,3 +462,31 @@ fn remove(path: &Path) {
 pub(super) fn text(error: impl ToString) -> String {
     error.to_string()
 }
+
+#[cfg(test)]
+mod tests {
+    use tantivy::index::SegmentId;
+
+    use super::*;
+
+    /// The number of documents that the next merges rewrite. Each segment is given by its documents
+    /// and by how many of them are deleted.
+    fn rewritten(segments: &[(u32, u32)]) -> u32 {
+        let index = Index::create_in_ram(Fields::new().0);
+        let meta = |&(all, deleted): &(u32, u32)| {
+            index.new_segment_meta(SegmentId::generate_random(), all).with_delete_meta(deleted, 0)
+        };
+        let metas: Vec<_> = segments.iter().map(meta).collect();
+        let policy = Open::new(&index).unwrap().writer.get_merge_policy();
+        let merges = policy.compute_merge_candidates(&metas);
+        let merged = metas.iter().filter(|it| merges.iter().any(|ids| ids.0.contains(&it.id())));
+        merged.map(tantivy::SegmentMeta::num_docs).sum()
+    }
+
+    #[test]
+    fn a_segment_is_rewritten_for_its_garbage_but_not_for_a_few_writes() {
+        let with_writes = |large| rewritten(&[&[large][..], &[(1, 0); 8]].concat());
+        assert_eq!(with_writes((2_000, 8)), 8);
+        assert_eq!(with_writes((100_000, 60_000)), 40_008);
+    }
+}

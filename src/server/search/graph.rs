@@ -253,3 +253,19 @@ impl hnsw_stable::Metric for Distance {
         self.0.of_product(product, [left, right].map(|it| scaled(it.square, it, it)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_distance_of_points_is_that_of_their_vectors() {
+        let left = Point::new(0, 0.5, [127, -3, 40].into());
+        let right = Point::new(1, 2.0, [-9, 127, 11].into());
+        for metric in [Metric::L2, Metric::Ip, Metric::Cosine] {
+            let wanted = metric.distance(&[63.5, -1.5, 20.0], &[-18.0, 254.0, 22.0]);
+            let found = hnsw_stable::Metric::distance(&Distance(metric), &left, &right);
+            assert_eq!(found.to_bits(), wanted.to_bits());
+        }
+    }
+}
