@@ -216,8 +216,8 @@ impl Key {
         Self { token, bucket, bytes, mark }
     }
 
-    /// A copy for keeping. A key is usually a slice of a request, a message or a whole segment,
-    /// which a clone would keep in memory.
+    /// A copy with its own allocation. A key is usually a slice of a request, a message or a whole
+    /// segment, which a clone would keep in memory.
     #[must_use]
     pub(crate) fn detached(&self) -> Self {
         Self { bytes: Bytes::copy_from_slice(&self.bytes), ..*self }

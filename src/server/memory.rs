@@ -18,7 +18,7 @@
 //!
 //! `memory_parts.rs` reports each part. Outside the budget a node uses about 25 MB for threads and
 //! partitions, the pages of its program, and the requests that shards are running, which the
-//! throttle bounds. After long use, the gaps in its heap add over half as much as the heap holds.
+//! throttle bounds. Under long load, fragmentation can add about 60 % to the heap.
 //!
 //! A reload can change the budget. The bounds of segments, bitmaps, dot logs, HTTP buffers and the
 //! queue of the search index, and the tuning of the allocator, follow only at the next start.

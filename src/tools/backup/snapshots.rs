@@ -54,7 +54,7 @@ impl Stop {
     }
 
     pub(super) fn snapshot_lost() -> Self {
-        Self::overtaken("the leader of a partition with a large collection has changed")
+        Self::overtaken("the snapshot of a large collection was lost")
     }
 
     /// What to tell the user when no further attempt follows.
